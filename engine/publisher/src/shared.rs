@@ -72,6 +72,10 @@ impl Shared {
         }
     }
 
+    pub fn has_receivers(&self) -> bool {
+        self.status.as_ref().is_some_and(|status| status.feed.has_receivers())
+    }
+
     pub fn status(&self) -> Option<&Status> {
         self.status.as_deref()
     }
@@ -90,7 +94,7 @@ impl Shared {
         }
     }
 
-    /// Called by the publisher after it has made messages visible in the store.
+    /// Called after messages have become visible in the store.
     pub fn wake_server(&self) {
         if let Some(waker) = &self.server {
             waker.wake();

@@ -303,12 +303,13 @@ impl<'a> Builder<'a> {
         };
         let multicast = MulticastSocket::bind(config, &parts.network)?;
         self.add_agent(AgentName::Publisher, PublisherAgent::new(publisher, multicast, self.counters));
+        self.add_worker(store.worker(Arc::clone(&shared)));
         let authenticator = self.add_drop_copy_logins(config, passwords)?;
         self.add_feed_server(FeedServerSetup {
             config: config.clone(),
             partition: self.config.cluster.partition,
             network: parts.network.for_nodes(),
-            store: store.reader(),
+            store: store.live_reader(),
             shared: Arc::clone(&shared),
             authenticator,
         });

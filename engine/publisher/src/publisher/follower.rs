@@ -3,7 +3,7 @@
 use super::multicast::Multicast;
 use super::source::Source;
 use super::{PublisherParts, failure};
-use crate::store::{Resumed, StoreWriter};
+use crate::store::{Resumed, StoreQueue};
 use lockstep_core::Capacity;
 use lockstep_feed::{Checkpoint, Feed, FeedDay, Mark, Output, StreamId};
 use lockstep_journal::storage::Storage;
@@ -30,7 +30,7 @@ pub(super) struct Muted {
 
 #[derive(Debug)]
 struct Outputs<S: Storage> {
-    store: StoreWriter<S>,
+    store: StoreQueue<S>,
     multicast: Option<Multicast>,
 }
 
@@ -80,7 +80,7 @@ impl<S: Storage> Follower<S> {
             parts.store.resume(&log.journal, &log.meta, Capacity { orders_reserved, ..parts.platform.capacity() });
         let Resumed { machine, checkpoint, tail, writer } = resumed.map_err(|e| failure(&e))?;
         multicast.iter_mut().for_each(|it| it.resume(&checkpoint));
-        let outputs = Outputs { store: writer, multicast: multicast.take() };
+        let outputs = Outputs { store: parts.store.queue(writer), multicast: multicast.take() };
         Ok(Self {
             source: Source::new(log.clone(), tail, segment_batches),
             feed: Feed::resume(&machine, checkpoint, outputs),
@@ -89,7 +89,6 @@ impl<S: Storage> Follower<S> {
         })
     }
 
-    /// Closes the store.
     pub fn into_multicast(self) -> Option<Multicast> {
         self.feed.into_output().multicast
     }
@@ -142,26 +141,8 @@ impl<S: Storage> Follower<S> {
         Ok(batches)
     }
 
-    /// Sends and stores all messages so far. It also reports damage that a reader of the store has found.
-    pub fn flush(&mut self) -> Result<(), Fatal> {
-        let outputs = self.feed.output_mut();
-        outputs.multicast.iter_mut().for_each(Multicast::flush);
-        outputs.store.flush().map_err(|e| failure(&e))
-    }
-
-    /// A catch-up writes much faster than trading does, and would use up the space that is reserved for cancels.
-    pub fn check_free_space(&self, bytes_min: u64) -> Result<(), Fatal> {
-        let free = self.feed.output().store.free_bytes();
-        let Some(free) = free.filter(|free| *free < bytes_min) else {
-            return Ok(());
-        };
-        let what = format!(
-            "the feed store's disk has {} MiB free, and a catch-up must leave {} MiB for trading; free space \
-             (docs/how-to/disk-space.md)",
-            free >> 20,
-            bytes_min >> 20
-        );
-        Err(Fatal::new(ExitCode::Io, what))
+    pub fn store(&mut self) -> &mut StoreQueue<S> {
+        &mut self.feed.output_mut().store
     }
 }
 

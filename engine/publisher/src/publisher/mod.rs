@@ -7,8 +7,8 @@
 //! ```
 //! While the feed has no receivers, the publisher advances in steps, and no batch wakes it (decision 0136).
 //!
-//! **Invariants:** it applies only what the engine has applied. Nothing waits for it. It never returns an error: after
-//! a failure it resumes from a snapshot, with backoff.
+//! **Invariants:** it applies only what the engine has applied. Nothing waits for it. While it keeps up, it touches no
+//! file on a disk. It never returns an error: after a failure it resumes from a snapshot, with backoff.
 
 mod follower;
 mod lag;
@@ -41,6 +41,8 @@ use std::time::Duration;
 const MULTICAST_AGE_NS_MAX: u64 = 5_000_000_000;
 /// Without receivers, the publisher pauses for at least this time whenever it has caught up.
 const STEP_NS: u64 = 20_000_000;
+/// How often a parked publisher checks a full queue. The store's worker does not wake it.
+const STORE_POLL: Duration = Duration::from_millis(1);
 /// How long a shutdown waits for a publisher that lags. The next start derives the rest.
 const STOP_NS_MAX: u64 = 1_000_000_000;
 
@@ -160,14 +162,20 @@ impl<S: Storage> PublisherAgent<S> {
         let step_end = self.parts.status.applied_index().0;
         let muted = Muted { index: self.published_index, before_ns };
         let mut batches = 0;
-        if follower.multicast().is_none_or(|it| it.poll_ready(now_ns)) {
+        if follower.multicast().is_none_or(|it| it.poll_ready(now_ns)) && follower.store().has_space() {
             batches = follower.follow(&self.parts, muted)?;
         }
-        let flushed = follower.flush();
+        // Those who wait for live data come first.
+        follower.multicast().into_iter().for_each(Multicast::flush);
+        follower.store().flush_live();
+        if is_prompt && batches != 0 {
+            self.parts.shared.wake_server();
+        }
+        let flushed = follower.store().flush();
         self.published_index = self.published_index.max(follower.index());
-        flushed?;
+        flushed.map_err(|e| failure(&e))?;
         if is_catching_up && batches != 0 && follower.index() < self.parts.status.applied_index().0 {
-            follower.check_free_space(self.parts.catch_up_free_bytes_min)?;
+            check_free_space(&self.parts)?;
         }
         if let Some((committed, known_ns)) = committed {
             self.lag.update(known_ns, follower.index(), committed);
@@ -176,9 +184,6 @@ impl<S: Storage> PublisherAgent<S> {
             // Reporting work would shorten the thread's next parks.
             self.step_due_ns = now_ns + STEP_NS;
             return Ok(0);
-        }
-        if is_prompt && batches != 0 {
-            self.parts.shared.wake_server();
         }
         Ok(batches)
     }
@@ -260,6 +265,9 @@ impl<S: Storage> Agent for PublisherAgent<S> {
         let Some(follower) = self.follower.as_mut().filter(|_| !is_suppressed) else {
             return;
         };
+        if !follower.store().has_space() {
+            wait.limit(STORE_POLL);
+        }
         let is_live = self.report.state == FeedState::Live;
         if let Some(timeout_ns) = follower.multicast().and_then(|it| it.timeout_ns(is_live)) {
             wait.limit(Duration::from_nanos(timeout_ns));
@@ -275,7 +283,9 @@ impl<S: Storage> Agent for PublisherAgent<S> {
         let began_ns = *self.stop_began_ns.get_or_insert(now.monotonic_ns);
         let applied = self.parts.status.applied_index().0;
         let has_work = self.follower.as_mut().is_some_and(|follower| {
-            follower.index() < applied || follower.multicast().is_some_and(|it| !it.poll_ready(now.monotonic_ns))
+            follower.index() < applied
+                || !follower.store().is_written()
+                || follower.multicast().is_some_and(|it| !it.poll_ready(now.monotonic_ns))
         });
         let is_done = !has_work || self.is_suppressed() || now.monotonic_ns - began_ns >= STOP_NS_MAX;
         if is_done {
@@ -287,6 +297,21 @@ impl<S: Storage> Agent for PublisherAgent<S> {
     fn awaits(&self) -> String {
         "the last batches to be published".to_owned()
     }
+}
+
+/// A catch-up writes much faster than trading does, and would use up the space that is reserved for cancels.
+fn check_free_space<S: Storage>(parts: &PublisherParts<S>) -> Result<(), Fatal> {
+    let bytes_min = parts.catch_up_free_bytes_min;
+    let Some(free) = parts.store.free_bytes().filter(|free| *free < bytes_min) else {
+        return Ok(());
+    };
+    let what = format!(
+        "the feed store's disk has {} MiB free, and a catch-up must leave {} MiB for trading; free space \
+         (docs/how-to/disk-space.md)",
+        free >> 20,
+        bytes_min >> 20
+    );
+    Err(Fatal::new(ExitCode::Io, what))
 }
 
 fn failure(error: &StoreError) -> Fatal {

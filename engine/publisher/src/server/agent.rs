@@ -4,11 +4,12 @@
 use super::FeedServer;
 use super::admission::{self, Admission};
 use super::authenticator::Authenticator;
+use super::reads::Requester;
 use super::retransmit::Retransmitter;
 use super::streaming::CHUNK_BYTES;
 use super::subscriber::{SECOND_NS, STALL_NS_MAX};
 use crate::shared::Shared;
-use crate::store::StoreReader;
+use crate::store::{LiveReader, Response};
 use lockstep_api::config::FeedConfig;
 use lockstep_journal::storage::Storage;
 use lockstep_net::{DatagramSocket, Driver, Endpoint, Limits, WaitSet};
@@ -26,6 +27,8 @@ const BACKLOG: u32 = 1_024;
 const DATAGRAM_BUFFER_BYTES: u32 = 1 << 20;
 /// The most retransmission requests in one duty cycle.
 const REQUESTS_PER_CYCLE_MAX: usize = 32;
+/// The most responses of the store's worker in one duty cycle.
+const READS_PER_CYCLE_MAX: usize = 32;
 /// How long a shutdown waits for subscribers that are still receiving.
 const STOP_FLUSH_NS_MAX: u64 = SECOND_NS / 2;
 
@@ -37,7 +40,7 @@ pub struct FeedServerSetup<S: Storage, N> {
     pub partition: u8,
     /// Its sockets are always the kernel's: the agent uses [`Network::for_nodes`].
     pub network: N,
-    pub store: StoreReader<S>,
+    pub store: LiveReader<S>,
     pub shared: Arc<Shared>,
     /// Without one, every login on `drop_copy_listen` is denied.
     pub authenticator: Option<Box<dyn Authenticator>>,
@@ -106,7 +109,35 @@ impl<S: Storage, N: Network> FeedServerAgent<S, N> {
         self.addresses
     }
 
-    fn serve_requests(&mut self, now_ns: u64) -> usize {
+    /// Passes the responses of the store's worker to those who wait for them.
+    fn serve_reads(&mut self) -> usize {
+        for work in 0..READS_PER_CYCLE_MAX {
+            match self.server.poll_read() {
+                None => return work,
+                Some((Requester::Subscriber(id), response)) => {
+                    self.server.handle_read(id, response, self.driver.connections());
+                }
+                // All replays together get one chunk of a file in a duty cycle.
+                Some((Requester::Replay(id), response)) => {
+                    self.server.handle_read(id, response, self.driver.connections());
+                    return work + 1;
+                }
+                Some((Requester::Datagram(request, source), response)) => {
+                    let (Some((socket, retransmitter)), Response::Packets(fetched)) =
+                        (&mut self.retransmission, response)
+                    else {
+                        unreachable!("a retransmission asks for packets");
+                    };
+                    if let Some(response) = retransmitter.handle_fetched(&request, fetched, &mut self.server) {
+                        drop(socket.send_to(response.as_bytes(), source));
+                    }
+                }
+            }
+        }
+        READS_PER_CYCLE_MAX
+    }
+
+    fn serve_requests(&mut self) -> usize {
         let Some((socket, retransmitter)) = &mut self.retransmission else {
             return 0;
         };
@@ -119,12 +150,9 @@ impl<S: Storage, N: Network> FeedServerAgent<S, N> {
             if self.server.is_stale() {
                 continue;
             }
-            let store = &mut self.server.store;
-            match retransmitter.handle_datagram(&buffer[..length], source, store, now_ns) {
+            if let Some(response) = retransmitter.handle_datagram(&buffer[..length], source, &mut self.server) {
                 // A response that cannot be sent is a lost datagram, and the receiver asks again.
-                Ok(Some(response)) => drop(socket.send_to(response.as_bytes(), source)),
-                Ok(None) => {}
-                Err(error) => self.server.report_read_error(&error),
+                drop(socket.send_to(response.as_bytes(), source));
             }
         }
         REQUESTS_PER_CYCLE_MAX
@@ -164,9 +192,9 @@ impl<S: Storage, N: Network> Agent for FeedServerAgent<S, N> {
         let mut work = self.driver.poll(&mut self.server);
         // A connection counts before its login, so that the feed is prompt by its first message.
         self.server.shared.set_receivers(self.has_multicast || !self.server.subscribers.is_empty());
-        work += self.server.do_work(self.driver.connections());
+        work += self.server.do_work(self.driver.connections()) + self.serve_reads();
         self.driver.flush();
-        work += self.serve_requests(now.monotonic_ns);
+        work += self.serve_requests();
         // A send frees space in a send buffer, which the next duty cycle may fill.
         let counter = &self.server.counters.sent_bytes;
         let sent_bytes = self.driver.stats().bytes_sent;
@@ -174,7 +202,7 @@ impl<S: Storage, N: Network> Agent for FeedServerAgent<S, N> {
             counter.set(sent_bytes);
             work += 1;
         }
-        self.was_idle = work == 0;
+        self.was_idle = work == 0 && self.server.reads.is_empty();
         Ok(work)
     }
 

@@ -5,7 +5,7 @@ use super::authenticator::Verdict;
 use super::reason::Reason;
 use super::subscriber::{Phase, Port, SECOND_NS};
 use crate::shared::SnapshotKind;
-use crate::store::{Cursor, ReadError, StoreReader};
+use crate::store::{Cursor, LiveReader, ReadError};
 use lockstep_feed::StreamId;
 use lockstep_journal::storage::Storage;
 use lockstep_net::{ConnectionId, Connections};
@@ -21,6 +21,8 @@ const BLANK_SESSION: [u8; 10] = [b' '; 10];
 enum Refusal {
     /// The node may yet reach the position.
     NotYet(Reason),
+    /// Only the disk knows whether the position is retained.
+    NeedsFirstNumber,
     Final(Reason),
 }
 
@@ -117,31 +119,40 @@ impl<S: Storage> FeedServer<S> {
 
     /// Accepts or refuses the logins that ask for a stream.
     pub(super) fn serve_logins(&mut self, out: &mut Connections) -> usize {
-        let mut work = 0;
+        let subscribers =
+            self.subscribers.values().filter(|it| matches!(it.phase, Phase::Seeking(_)) && !it.is_reading);
+        let ids = Vec::from_iter(subscribers.map(|it| it.id));
+        ids.into_iter().map(|id| self.serve_login(id, None, out)).sum()
+    }
+
+    /// `first` is the worker's answer, if the login has needed one. Returns the work count.
+    pub(super) fn serve_login(
+        &mut self,
+        id: ConnectionId,
+        first: Option<Result<u64, ReadError>>,
+        out: &mut Connections,
+    ) -> usize {
         let now_ns = self.now_ns;
-        for subscriber in self.subscribers.values_mut() {
-            let Phase::Seeking(wanted) = subscriber.phase else {
-                continue;
-            };
-            let is_live = self.not_live_since_ns.is_none();
-            match seek(&mut self.store, &wanted) {
-                // A store that is being rebuilt lacks sessions that it will have again.
-                _ if !is_live => self.counters.end(subscriber, &Reason::NotLive, now_ns, out),
-                Ok(number) => {
-                    subscriber.accept(&wanted.session, number, now_ns, out);
-                    subscriber.enter(Phase::Replaying(Cursor { number, ..wanted }), now_ns);
-                    self.counters.logins.add(1);
-                }
-                Err(Refusal::NotYet(_)) if now_ns - subscriber.progress_ns < AHEAD_NS_MAX => {
-                    continue;
-                }
-                Err(Refusal::NotYet(reason) | Refusal::Final(reason)) => {
-                    self.counters.end(subscriber, &reason, now_ns, out);
-                }
+        let subscriber = self.subscribers.get_mut(&id).expect("it has sent a login");
+        let Phase::Seeking(wanted) = subscriber.phase else {
+            return 0;
+        };
+        let is_live = self.not_live_since_ns.is_none();
+        match seek(&mut self.store, &wanted, first) {
+            // A store that is being rebuilt lacks sessions that it will have again.
+            _ if !is_live => self.counters.end(subscriber, &Reason::NotLive, now_ns, out),
+            Ok(number) => {
+                subscriber.accept(&wanted.session, number, now_ns, out);
+                subscriber.enter(Phase::Replaying(Cursor { number, ..wanted }), now_ns);
+                self.counters.logins.add(1);
             }
-            work += 1;
+            Err(Refusal::NeedsFirstNumber) => self.request_read(id),
+            Err(Refusal::NotYet(_)) if now_ns - subscriber.progress_ns < AHEAD_NS_MAX => return 0,
+            Err(Refusal::NotYet(reason) | Refusal::Final(reason)) => {
+                self.counters.end(subscriber, &reason, now_ns, out);
+            }
         }
-        work
+        1
     }
 }
 
@@ -149,8 +160,12 @@ fn seeking(session: [u8; 10], stream: StreamId, number: u64) -> Phase {
     Phase::Seeking(Cursor { session, stream, number })
 }
 
-/// Returns the number of the first message to send. It does no I/O for a login that has to wait.
-fn seek<S: Storage>(store: &mut StoreReader<S>, wanted: &Cursor) -> Result<u64, Refusal> {
+/// Returns the number of the first message to send. `first` is the first retained one, if that is known.
+fn seek<S: Storage>(
+    store: &mut LiveReader<S>,
+    wanted: &Cursor,
+    first: Option<Result<u64, ReadError>>,
+) -> Result<u64, Refusal> {
     let session = wanted.session;
     let number = wanted.number;
     let unknown = || Reason::Permanent(PermanentRefusal::UnknownSession(session));
@@ -174,13 +189,14 @@ fn seek<S: Storage>(store: &mut StoreReader<S>, wanted: &Cursor) -> Result<u64, 
             Refusal::NotYet(Reason::Ahead { number, next })
         });
     }
-    let retained = store.range(&wanted.session, wanted.stream).map_err(refusal)?;
+    let first = match first {
+        Some(first) => first.map_err(refusal)?,
+        None if store.is_in_open_day(wanted) => number,
+        None => return Err(Refusal::NeedsFirstNumber),
+    };
     match number {
         0 => Ok(next),
-        _ if number >= retained.start => Ok(number),
-        _ => Err(Refusal::Final(Reason::Permanent(PermanentRefusal::Trimmed {
-            session,
-            first_available: retained.start,
-        }))),
+        _ if number >= first => Ok(number),
+        _ => Err(Refusal::Final(Reason::Permanent(PermanentRefusal::Trimmed { session, first_available: first }))),
     }
 }

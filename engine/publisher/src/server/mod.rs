@@ -1,6 +1,6 @@
 //! The agent `feed_server`: ITCH, GLIMPSE, reference data and drop copy over SoupBinTCP, and MoldUDP64 retransmission.
 //!
-//! [`FeedServerAgent`] owns the sockets. `FeedServer` is the logic of the TCP services: it has no clock and no socket.
+//! [`FeedServerAgent`] owns the sockets. `FeedServer` is the logic of the TCP services: it has no clock, socket or file.
 //! A subscriber is a cursor into the store, so nothing is queued for it beyond its send buffer. The server must never
 //! skip a message, make a stale feed look alive, or let one connection delay the publisher or another connection.
 //! The services are described in docs/reference/market-data.md, and the reasons in decision 0089.
@@ -9,6 +9,7 @@ mod admission;
 mod agent;
 mod authenticator;
 mod login;
+mod reads;
 mod reason;
 mod retransmit;
 mod snapshots;
@@ -23,13 +24,14 @@ pub use agent::{FeedServerAgent, FeedServerSetup, descriptors_max};
 pub use authenticator::{Authenticator, Verdict};
 
 use crate::shared::Shared;
-use crate::store::StoreReader;
+use crate::store::LiveReader;
 use admission::Admission;
 use lockstep_journal::storage::Storage;
 use lockstep_net::{Close, CloseReason, ConnectionId, Connections, Handler, ListenerId};
 use lockstep_runtime::counters::{Counter, CounterId, Counters};
 use lockstep_runtime::event_log::Bucket;
 use lockstep_wire::soup::{Input, SERVER_HEARTBEAT, TimerAction};
+use reads::Reads;
 use reason::Reason;
 use standby::{AWAIT_STANDBY, StandbyProgress, StandbyWait};
 use std::collections::BTreeMap;
@@ -48,7 +50,8 @@ struct FeedServer<S: Storage> {
     /// `cluster.partition`.
     partition: u8,
     admission: Admission,
-    store: StoreReader<S>,
+    store: LiveReader<S>,
+    reads: Reads,
     standby: StandbyProgress,
     shared: Arc<Shared>,
     authenticator: Option<Box<dyn Authenticator>>,
@@ -94,7 +97,7 @@ impl<S: Storage> FeedServer<S> {
     fn new(
         partition: u8,
         admission: Admission,
-        store: StoreReader<S>,
+        store: LiveReader<S>,
         shared: Arc<Shared>,
         authenticator: Option<Box<dyn Authenticator>>,
         counters: &Counters,
@@ -104,6 +107,7 @@ impl<S: Storage> FeedServer<S> {
             partition,
             admission,
             store,
+            reads: Reads::default(),
             standby: StandbyProgress::default(),
             shared,
             authenticator,
@@ -121,6 +125,7 @@ impl<S: Storage> FeedServer<S> {
     /// Begins a duty cycle. The driver's callbacks and [`Self::do_work`] follow.
     fn begin_cycle(&mut self, now_ns: u64) {
         self.now_ns = now_ns;
+        self.store.take_live();
         self.not_live_since_ns = (!self.shared.is_live(now_ns)).then(|| self.not_live_since_ns.unwrap_or(now_ns));
     }
 
@@ -142,7 +147,8 @@ impl<S: Storage> FeedServer<S> {
 
     fn poll_timers(&mut self, out: &mut Connections) {
         let now_ns = self.now_ns;
-        let is_live = self.not_live_since_ns.is_none();
+        // A heartbeat says that nothing is missing, which a stalled store cannot promise.
+        let is_live = self.not_live_since_ns.is_none() && !self.store.is_stalled(now_ns);
         let is_stale = self.is_stale();
         for subscriber in self.subscribers.values_mut() {
             let reason = match subscriber.soup.poll_timer(now_ns, now_ns) {
@@ -242,6 +248,7 @@ impl<S: Storage> Handler for FeedServer<S> {
 
     fn closed(&mut self, _: &mut Connections, id: ConnectionId, _: CloseReason) {
         let subscriber = self.subscribers.remove(&id);
+        self.reads.forget(id);
         self.counters.connections.set(self.subscribers.len() as u64);
         if subscriber.is_some_and(|subscriber| subscriber.port == Port::DropCopy)
             && let Some(authenticator) = &mut self.authenticator

@@ -4,7 +4,8 @@
 //! are answered, with one datagram, at a limited rate. A response always contains a message, and is therefore never a
 //! valid request: two servers cannot keep each other busy.
 
-use crate::store::{Cursor, ReadError, StoreReader};
+use super::FeedServer;
+use crate::store::{Cursor, Fetched, LiveReader, Query, ReadError};
 use lockstep_api::config::{AddressRange, FeedConfig};
 use lockstep_feed::StreamId;
 use lockstep_journal::storage::Storage;
@@ -18,6 +19,8 @@ use std::net::SocketAddr;
 const BURST_NS: u64 = 100_000_000;
 /// The total rate, as a multiple of the rate of one source.
 const TOTAL_FACTOR: u64 = 5;
+/// SoupBinTCP framing is one byte longer per message, so more is read than fits in a response.
+const READ_LENGTH: usize = 2 * PACKET_LENGTH_MAX;
 /// Lower ports belong to services such as echo and DNS, never to a receiver.
 const SOURCE_PORT_MIN: u16 = 1024;
 
@@ -41,38 +44,66 @@ impl Retransmitter {
         }
     }
 
-    /// Returns the response to a datagram, if there is one. MoldUDP64 has no negative response.
+    /// Returns the response to a datagram, if there is one now. MoldUDP64 has no negative response.
     pub fn handle_datagram<S: Storage>(
         &mut self,
         datagram: &[u8],
         source: SocketAddr,
-        store: &mut StoreReader<S>,
-        now_ns: u64,
-    ) -> Result<Option<PacketBuilder>, ReadError> {
+        server: &mut FeedServer<S>,
+    ) -> Option<PacketBuilder> {
         let is_allowed = source.port() >= SOURCE_PORT_MIN && self.networks.iter().any(|it| it.contains(source.ip()));
         let request = Request::parse(datagram).ok();
         let Some(request) = request.filter(|request| is_allowed && request.count != 0) else {
             self.ignored.add(1);
-            return Ok(None);
+            return None;
         };
-        if !self.limiter.admit(network_of(source.ip()), now_ns) {
+        if !self.limiter.admit(network_of(source.ip()), server.now_ns) {
             self.limited.add(1);
-            return Ok(None);
+            return None;
         }
-        let response = respond(&request, store);
-        match response {
-            Ok(Some(_)) => self.answered.add(1),
-            _ => self.ignored.add(1),
+        match respond(&request, &mut server.store, None) {
+            Err(ReadError::NotInMemory) => {
+                let query = Query::Packets(cursor_of(&request), READ_LENGTH);
+                self.limited.add(u64::from(!server.request_retransmission(request, source, query)));
+                None
+            }
+            response => self.count(response, server),
         }
+    }
+
+    /// Returns the response to a request that has waited for a file.
+    pub fn handle_fetched<S: Storage>(
+        &mut self,
+        request: &Request,
+        fetched: Result<Fetched, ReadError>,
+        server: &mut FeedServer<S>,
+    ) -> Option<PacketBuilder> {
+        let response = fetched.and_then(|fetched| respond(request, &mut server.store, Some(&fetched)));
+        self.count(response, server)
+    }
+
+    fn count<S: Storage>(
+        &self,
+        response: Result<Option<PacketBuilder>, ReadError>,
+        server: &mut FeedServer<S>,
+    ) -> Option<PacketBuilder> {
+        let response = response.inspect_err(|error| server.report_read_error(error)).ok().flatten();
+        if response.is_some() { &self.answered } else { &self.ignored }.add(1);
         response
     }
 }
 
-fn respond<S: Storage>(request: &Request, store: &mut StoreReader<S>) -> Result<Option<PacketBuilder>, ReadError> {
-    let cursor = Cursor { session: request.session, stream: StreamId::ITCH, number: request.number };
+fn cursor_of(request: &Request) -> Cursor {
+    Cursor { session: request.session, stream: StreamId::ITCH, number: request.number }
+}
+
+fn respond<S: Storage>(
+    request: &Request,
+    store: &mut LiveReader<S>,
+    fetched: Option<&Fetched>,
+) -> Result<Option<PacketBuilder>, ReadError> {
     let mut response = PacketBuilder::new(&request.session, request.number);
-    // SoupBinTCP framing is one byte longer per message, so more is read than fits.
-    let packets = store.read(&cursor, 2 * PACKET_LENGTH_MAX)?;
+    let packets = store.read(&cursor_of(request), READ_LENGTH, fetched)?;
     for message in packets.messages().take(request.count.into()) {
         if !response.push(message) {
             break;

@@ -6,7 +6,7 @@
 //! **Invariant:** a sample is replaced only after a standby has reached it, and outlasts the connection that took it.
 //! So neither continuous traffic nor a reconnect keeps the stored extent from growing.
 
-use crate::store::{Cursor, Extent, ReadError, StoreReader};
+use crate::store::{Cursor, Extent, LiveReader, ReadError};
 use lockstep_feed::StreamId;
 use lockstep_journal::storage::Storage;
 use lockstep_pipeline::status::Status;
@@ -72,7 +72,7 @@ impl StandbyProgress {
     /// The part of the cursor's stream that a standby is known to have on its disk.
     pub fn poll_stored<S: Storage>(
         &mut self,
-        store: &mut StoreReader<S>,
+        store: &mut LiveReader<S>,
         status: &Status,
         cursor: &Cursor,
     ) -> Result<Extent, ReadError> {

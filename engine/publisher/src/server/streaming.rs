@@ -8,7 +8,7 @@ use super::reason::Reason;
 use super::standby::{StandbyProgress, StandbyWait};
 use super::subscriber::{Phase, Port, Subscriber};
 use crate::shared::Shared;
-use crate::store::{Cursor, Extent, ReadError, StoreReader};
+use crate::store::{Extent, Fetched, LiveReader, ReadError};
 use lockstep_api::admin::protocol::Durability;
 use lockstep_journal::storage::Storage;
 use lockstep_journal::stream::STREAM_PACKET_LENGTH_MAX;
@@ -23,16 +23,17 @@ impl<S: Storage> FeedServer<S> {
     pub(super) fn send_messages(&mut self, out: &mut Connections) -> usize {
         let mut work = 0;
         let mut next_replay: Option<(u64, ConnectionId)> = None;
-        let mut failure = None;
-        for subscriber in self.subscribers.values_mut() {
+        let mut failures = Vec::new();
+        for subscriber in self.subscribers.values_mut().filter(|it| !it.is_reading) {
             let has_capacity = subscriber.capacity(out) >= CHUNK_BYTES;
             match subscriber.phase {
-                Phase::Following(cursor) if has_capacity => {
+                Phase::Following(_) if has_capacity => {
                     subscriber.progress_ns = self.now_ns;
                     let standby = &mut self.standby;
-                    match send_chunk(&mut self.store, standby, &self.shared, subscriber, cursor, self.now_ns, out) {
+                    match send_chunk(&mut self.store, standby, &self.shared, subscriber, None, self.now_ns, out) {
                         Ok(count) => work += count,
-                        Err(error) => failure = Some((subscriber.id, error)),
+                        Err(ReadError::Unavailable) => {}
+                        Err(error) => failures.push((subscriber.id, error)),
                     }
                 }
                 // A slow reader falls behind, and catches up on the budget of the replays.
@@ -51,8 +52,28 @@ impl<S: Storage> FeedServer<S> {
                 Err(error) => work += self.handle_read_error(id, error, out),
             }
         }
-        // Other subscribers with the same error get it again in the next duty cycle.
-        work + failure.map_or(0, |(id, error)| self.handle_read_error(id, error, out))
+        for (id, error) in failures {
+            work += self.handle_read_error(id, error, out);
+        }
+        work
+    }
+
+    /// Continues a stream with what the worker has read for it.
+    pub(super) fn send_fetched(&mut self, id: ConnectionId, fetched: &Fetched, out: &mut Connections) {
+        let subscriber = self.subscribers.get_mut(&id).expect("it has asked for them");
+        let (Phase::Replaying(cursor) | Phase::Following(cursor)) = subscriber.phase else {
+            return;
+        };
+        if subscriber.capacity(out) < CHUNK_BYTES {
+            return;
+        }
+        // A busy stream has grown again by now, so a replay of it would never find its end.
+        subscriber.phase = if fetched.is_last { Phase::Following(cursor) } else { Phase::Replaying(cursor) };
+        let standby = &mut self.standby;
+        let sent = send_chunk(&mut self.store, standby, &self.shared, subscriber, Some(fetched), self.now_ns, out);
+        if let Err(error) = sent {
+            self.handle_read_error(id, error, out);
+        }
     }
 
     fn send_replay_chunk(&mut self, id: ConnectionId, out: &mut Connections) -> Result<usize, ReadError> {
@@ -60,8 +81,8 @@ impl<S: Storage> FeedServer<S> {
         self.replay_chunks += 1;
         subscriber.last_chunk = self.replay_chunks;
         match &mut subscriber.phase {
-            &mut Phase::Replaying(cursor) => {
-                send_chunk(&mut self.store, &mut self.standby, &self.shared, subscriber, cursor, self.now_ns, out)?;
+            Phase::Replaying(_) => {
+                send_chunk(&mut self.store, &mut self.standby, &self.shared, subscriber, None, self.now_ns, out)?;
             }
             Phase::SendingSnapshot { snapshot, sent, .. } => {
                 let rest = &snapshot.packets()[*sent..];
@@ -76,9 +97,13 @@ impl<S: Storage> FeedServer<S> {
     }
 
     /// Disconnects the subscriber, unless the error is temporary. Its next login gets the exact reason.
-    fn handle_read_error(&mut self, id: ConnectionId, error: ReadError, out: &mut Connections) -> usize {
+    pub(super) fn handle_read_error(&mut self, id: ConnectionId, error: ReadError, out: &mut Connections) -> usize {
         if error == ReadError::Unavailable {
             return 0;
+        }
+        if error == ReadError::NotInMemory {
+            self.request_read(id);
+            return 1;
         }
         self.report_read_error(&error);
         if let Some(subscriber) = self.subscribers.get_mut(&id) {
@@ -98,17 +123,20 @@ impl<S: Storage> FeedServer<S> {
     }
 }
 
-/// Sends up to a chunk from `cursor` on, and End of Session after the last message. The send buffer must have space for
+/// Sends up to a chunk from the subscriber's cursor on, and End of Session after the last message. The send buffer must have space for
 /// a chunk. Returns the number of reads that sent something.
 fn send_chunk<S: Storage>(
-    store: &mut StoreReader<S>,
+    store: &mut LiveReader<S>,
     standby: &mut StandbyProgress,
     shared: &Shared,
     subscriber: &mut Subscriber,
-    mut cursor: Cursor,
+    fetched: Option<&Fetched>,
     now_ns: u64,
     out: &mut Connections,
 ) -> Result<usize, ReadError> {
+    let (Phase::Replaying(mut cursor) | Phase::Following(mut cursor)) = subscriber.phase else {
+        unreachable!("only streams have chunks");
+    };
     let mut budget = CHUNK_BYTES;
     let mut reads = 0;
     // Only drop copy states a durability.
@@ -128,7 +156,7 @@ fn send_chunk<S: Storage>(
             subscriber.phase = Phase::Following(cursor);
             break;
         }
-        let mut packets = store.read(&cursor, budget - reserved)?;
+        let mut packets = store.read(&cursor, budget - reserved, fetched)?;
         if packets.count == 0 {
             subscriber.phase = Phase::Following(cursor);
             if packets.is_end {

@@ -100,6 +100,8 @@ pub(super) struct Subscriber {
     pub progress_ns: u64,
     /// The number of the last replay chunk that it received.
     pub last_chunk: u64,
+    /// Whether it waits for the store's worker.
+    pub is_reading: bool,
     /// What was last announced to a drop copy subscriber.
     durability: Option<Durability>,
     pub standby_wait: StandbyWait,
@@ -118,6 +120,7 @@ impl Subscriber {
             is_itch: false,
             progress_ns: now_ns,
             last_chunk: 0,
+            is_reading: false,
             durability: None,
             standby_wait: StandbyWait::Off,
         }
@@ -154,7 +157,7 @@ impl Subscriber {
     }
 
     pub fn may_send_heartbeat(&self, out: &Connections) -> bool {
-        !matches!(self.phase, Phase::SendingSnapshot { .. }) && out.send_pending(self.id) == 0
+        !matches!(self.phase, Phase::SendingSnapshot { .. }) && !self.is_reading && out.send_pending(self.id) == 0
     }
 
     /// Precedes the response to a login. Partitions have the same session names, so a subscriber cannot tell them apart

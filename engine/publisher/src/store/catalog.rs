@@ -96,6 +96,6 @@ impl<S: Clone> Shared<S> {
 }
 
 /// Each value is replaced as a whole, so it is consistent even after a panic.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,8 +1,9 @@
 //! The feed store: the streams of the feed in `<data>/feed`, from which subscribers are served.
 //!
 //! ```text
-//! publisher ─▶ StoreWriter ─▶ stream files ─▶ StoreReader ─▶ feed server
-//!                   └────────▶ Catalog ───────────┘
+//! publisher ─▶ StoreQueue ──── new ITCH messages ────▶ LiveReader ─▶ feed server
+//!                   │                                      ▲
+//!                   └─▶ StoreWorker: StoreWriter ─▶ files ─▶ StoreReader
 //! ```
 //! It is a cache of the log, so it is never synced. [`FeedStore::resume`] cuts it back to a snapshot, and the publisher
 //! derives the rest again. All its days come from one log, and a message that this log does not produce is never
@@ -10,16 +11,28 @@
 
 mod catalog;
 mod day;
+mod link;
+mod live_reader;
+mod queue;
 mod reader;
 mod resume;
 mod tail;
+mod worker;
 mod writer;
 
+pub use link::{Fetched, Query, Response};
+pub use live_reader::LiveReader;
+pub use queue::StoreQueue;
 pub use reader::{Cursor, Extent, Packets, ReadError, Session, StoreReader};
 pub use resume::Resumed;
+#[cfg(test)]
+pub(crate) use tail::TAIL_MESSAGES;
+pub use worker::StoreWorker;
 pub use writer::StoreWriter;
 
-use catalog::Shared;
+use catalog::{Shared, lock};
+use link::Link;
+use lockstep_api::config::FEED_DIRECTORY;
 use lockstep_journal::BootId;
 use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_journal::stream::StreamError;
@@ -53,12 +66,13 @@ pub struct FeedStore<S: Storage> {
     data: S,
     boot_id: BootId,
     shared: Arc<Shared<S>>,
+    link: Arc<Link<S>>,
 }
 
 impl<S: Storage> FeedStore<S> {
     /// `data` is the data directory. No file is touched, and nothing can be read, before [`Self::resume`].
     pub fn new(data: &S, boot_id: BootId) -> Self {
-        Self { data: data.clone(), boot_id, shared: Arc::new(Shared::new()) }
+        Self { data: data.clone(), boot_id, shared: Arc::new(Shared::new()), link: Arc::new(Link::new()) }
     }
 
     /// While the store is withheld, every read fails with [`ReadError::Unavailable`].
@@ -69,6 +83,28 @@ impl<S: Storage> FeedStore<S> {
     /// Creates a reader, which remains valid across all later calls of [`Self::resume`].
     pub fn reader(&self) -> StoreReader<S> {
         StoreReader::new(Arc::clone(&self.shared))
+    }
+
+    /// Gives the writer of the last resume to the worker, and returns the output that feeds it.
+    pub fn queue(&self, writer: StoreWriter<S>) -> StoreQueue<S> {
+        let session = writer.session();
+        *lock(&self.link.writer) = Some(writer);
+        StoreQueue::new(Arc::clone(&self.link), session)
+    }
+
+    /// Creates the feed server's reader. There may be only one.
+    pub fn live_reader(&self) -> LiveReader<S> {
+        LiveReader::new(Arc::clone(&self.link), self.reader())
+    }
+
+    /// Creates the worker that serves the queue and the live reader. There may be only one.
+    pub fn worker(&self, shared: Arc<crate::shared::Shared>) -> StoreWorker<S> {
+        StoreWorker::new(Arc::clone(&self.link), self.reader(), shared)
+    }
+
+    /// The free space of the store's disk. `None` if it cannot be read.
+    pub fn free_bytes(&self) -> Option<u64> {
+        Some(self.data.open_directory(FEED_DIRECTORY).ok()?.space().ok()?.free)
     }
 }
 

@@ -2,7 +2,6 @@
 
 use super::catalog::{Catalog, Shared, StoredDay};
 use super::day::{PACKET_HEADER_LENGTH, messages, open_directory};
-use super::tail::{TAIL_MESSAGES, Tail};
 use lockstep_feed::StreamId;
 use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_journal::stream::{STREAM_PACKET_LENGTH_MAX, StreamDay, StreamError, StreamReader};
@@ -81,20 +80,21 @@ pub enum ReadError {
     /// The writer has been notified, and the file is rebuilt if the log allows.
     #[error("the stored message is damaged")]
     Damaged,
+    /// Only from a [`LiveReader`](super::LiveReader).
+    #[error("the message must be read from a file")]
+    NotInMemory,
     #[error(transparent)]
     Storage(#[from] StorageError),
 }
 
-/// Reads the store. A clone has buffers and descriptors of its own, so share one reader among a thread's subscribers.
+/// Reads the store's files. A clone has buffers and descriptors of its own.
 #[derive(Debug)]
 pub struct StoreReader<S: Storage> {
     shared: Arc<Shared<S>>,
-    /// The version of `catalog`. The open files and the tail are valid only for it.
+    /// The version of `catalog`. The open files are valid only for it.
     version: u64,
     catalog: Option<Catalog<S>>,
     files: Files<S>,
-    /// Of the current day's ITCH stream.
-    tail: Tail,
 }
 
 impl<S: Storage> Clone for StoreReader<S> {
@@ -105,20 +105,13 @@ impl<S: Storage> Clone for StoreReader<S> {
 
 impl<S: Storage> StoreReader<S> {
     pub(super) fn new(shared: Arc<Shared<S>>) -> Self {
-        Self {
-            shared,
-            version: 0,
-            catalog: None,
-            files: Files { open: Vec::new(), buffer: vec![0; READ_LENGTH_MAX] },
-            tail: Tail::default(),
-        }
+        Self { shared, version: 0, catalog: None, files: Files { open: Vec::new(), buffer: vec![0; READ_LENGTH_MAX] } }
     }
 
     fn refresh(&mut self) {
         if self.version != self.shared.version() {
             (self.version, self.catalog) = self.shared.catalog();
             self.files.open.clear();
-            self.tail.reset(0);
         }
     }
 
@@ -150,6 +143,14 @@ impl<S: Storage> StoreReader<S> {
         let next_session = self.session_after(session);
         let has_ended = next_session.is_some() || self.catalog.as_ref().is_some_and(|it| it.has_ended);
         Ok(Extent { next_number, has_ended, next_session })
+    }
+
+    /// Whether the cursor is in the day that is being written, or has the number 0 in its session. It does no I/O.
+    pub(super) fn is_in_open_day(&self, cursor: &Cursor) -> bool {
+        let open = self.catalog.as_ref().and_then(|catalog| days_of(catalog, &cursor.session).next_back());
+        open.is_some_and(|day| {
+            day.progress.is_some() && (cursor.number == 0 || cursor.number >= day.numbers(cursor.stream).start)
+        })
     }
 
     /// The numbers that can be read; the end is the next number. It checks which past days are still on the disk.
@@ -184,13 +185,7 @@ impl<S: Storage> StoreReader<S> {
         let day = days.find(|day| day.numbers(stream).contains(&number));
         let day = day.ok_or(ReadError::NotRetained)?;
         let file = (&catalog.root, day, stream);
-        let is_tail = stream == StreamId::ITCH && day.progress.is_some() && end - number <= TAIL_MESSAGES;
-        let read = if is_tail {
-            let filled = self.files.fill(&mut self.tail, file, number..end);
-            filled.map(|()| self.tail.get(number, length_max))
-        } else {
-            self.files.read(file, number, length_max)
-        };
+        let read = self.files.read(file, number, length_max);
         let (count, bytes) = match read {
             Ok(read) => read,
             // A resume has truncated the file meanwhile.
@@ -235,18 +230,6 @@ struct Files<S: Storage> {
 }
 
 impl<S: Storage> Files<S> {
-    /// Makes the tail contain the first of `wanted`, which ends with the stream.
-    fn fill(&mut self, tail: &mut Tail, file: StreamFile<'_, S>, wanted: Range<u64>) -> Result<(), StreamError> {
-        let held = tail.numbers();
-        if held.is_empty() || wanted.start < held.start || held.end + TAIL_MESSAGES < wanted.end {
-            tail.reset(wanted.start);
-        }
-        while tail.numbers().end <= wanted.start {
-            tail.extend(self.read(file, tail.numbers().end, READ_LENGTH_MAX)?.1);
-        }
-        Ok(())
-    }
-
     /// Returns the count and the bytes of at least one packet. The file must have message `number`.
     fn read(
         &mut self,

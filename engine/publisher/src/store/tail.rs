@@ -1,11 +1,10 @@
-//! The newest verified packets of a stream in memory, so that all live subscribers share one read of the file.
+//! Consecutive packets of a stream in memory: the newest ones, which all live subscribers share, or a part of a file.
 
 use super::day::{PACKET_HEADER_LENGTH, messages};
 use std::ops::Range;
 
-/// A read that begins at most this many messages before the end of the stream uses the tail. It holds twice as many,
-/// about 3 MB of ITCH.
-pub(super) const TAIL_MESSAGES: u64 = 1 << 15;
+/// The tail keeps at least this many messages, and about twice as many at most: 3 MB of ITCH.
+pub(crate) const TAIL_MESSAGES: u64 = 1 << 15;
 
 #[derive(Debug, Default)]
 pub(super) struct Tail {

@@ -2,7 +2,6 @@
 
 use super::catalog::Catalog;
 use super::day::{CHECKSUM_INTERVAL, OpenDay, frame, stream_day};
-use super::tail::TAIL_MESSAGES;
 use super::*;
 use lockstep_feed::{Checkpoint, FeedDay, Mark, Output, StreamId};
 use lockstep_journal::storage::{MemoryStorage, StorageFile, WriteMode};
@@ -117,23 +116,13 @@ fn streams_continue_over_rolls_until_retention_removes_their_days() {
 }
 
 #[test]
-fn subscribers_at_any_distance_share_the_reader_and_the_tail_needs_no_file() {
+fn a_reader_reports_damage_to_the_writer() {
     let mut store = Harness::new();
-    let mut next = 1;
-    for _ in 0..12 {
-        store.send(ITCH, TAIL_MESSAGES / 4);
-        next = store.read_to_end(ITCH, next);
-        for behind in [1, 65, TAIL_MESSAGES, TAIL_MESSAGES + 1, next] {
-            let number = next.saturating_sub(behind).max(1);
-            assert_eq!(store.read(ITCH, number, 0), 1);
-            assert!(store.read(ITCH, number, 1_400) > 0);
-        }
-    }
-    assert_eq!(next, 3 * TAIL_MESSAGES + 1);
+    store.send(ITCH, 1_000);
+    assert_eq!(store.read(ITCH, 500, 0), 1);
     let directory = store.root.open_directory("20261217").unwrap();
     let file = directory.open("0.stream", WriteMode::Buffered);
     file.unwrap().set_length(0).unwrap();
-    assert_eq!(store.read_to_end(ITCH, next - TAIL_MESSAGES), next);
     assert_eq!(store.reader.read(&at(ITCH, 1), 100), Err(ReadError::Damaged));
     assert!(matches!(store.writer.flush(), Err(StoreError::Damaged { .. })));
 }

@@ -17,8 +17,6 @@ pub struct StoreWriter<S: Storage> {
     /// The last published catalog. Its last day is the open one.
     catalog: Catalog<S>,
     state: State<S>,
-    /// The message that is being appended, as a packet.
-    packet: Box<[u8; STREAM_PACKET_LENGTH_MAX]>,
 }
 
 #[derive(Debug)]
@@ -41,7 +39,7 @@ impl<S: Storage> StoreWriter<S> {
         catalog.days.extend(open.as_ref().map(OpenDay::stored));
         shared.publish(Some(catalog.clone()));
         let state = open.map_or(State::Empty, |open| State::Open(Box::new(open)));
-        Self { shared, boot_id, catalog, state, packet: Box::new([0; STREAM_PACKET_LENGTH_MAX]) }
+        Self { shared, boot_id, catalog, state }
     }
 
     /// Writes the buffered messages to their files, without syncing. Call it in every duty cycle, also when idle.
@@ -59,16 +57,16 @@ impl<S: Storage> StoreWriter<S> {
         }
     }
 
-    /// The free space of the store's disk. `None` if it cannot be read.
-    pub fn free_bytes(&self) -> Option<u64> {
-        Some(self.catalog.root.space().ok()?.free)
+    /// The name of the newest trading session; zeros if there is none.
+    pub(super) fn session(&self) -> [u8; 10] {
+        self.catalog.days.last().map_or([0; 10], |day| day.day().session_name)
     }
 
-    /// Appends the first `length` bytes of `self.packet`.
-    #[inline(never)]
-    fn append_packet(&mut self, stream: StreamId, mark: Mark, length: usize) {
+    /// Appends a [framed](frame) message.
+    #[inline]
+    pub(super) fn append_packet(&mut self, stream: StreamId, mark: Mark, packet: &[u8]) {
         if let State::Open(open) = &mut self.state {
-            if let Err(error) = open.append(stream, mark, &self.packet[..length]) {
+            if let Err(error) = open.append(stream, mark, packet) {
                 self.state = State::Failed(error);
             }
         } else if matches!(self.state, State::Empty) {
@@ -122,11 +120,10 @@ impl<S: Storage> Output for StoreWriter<S> {
         };
     }
 
-    /// Only the framing is inlined, so that it copies a constant length.
-    #[inline(always)]
     fn message(&mut self, stream: StreamId, mark: Mark, message: &[u8]) {
-        let length = frame(message, &mut *self.packet);
-        self.append_packet(stream, mark, length);
+        let mut packet = [0; STREAM_PACKET_LENGTH_MAX];
+        let length = frame(message, &mut packet);
+        self.append_packet(stream, mark, &packet[..length]);
     }
 
     fn end_session(&mut self) {

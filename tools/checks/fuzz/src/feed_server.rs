@@ -11,9 +11,10 @@ use lockstep_net::{DatagramSocket, Endpoint, MemoryNetwork, MemoryStream};
 use lockstep_order_entry::MemoryHost;
 use lockstep_publisher::server::{FeedServerAgent, FeedServerSetup};
 use lockstep_publisher::shared::Shared;
-use lockstep_publisher::store::{FeedStore, StoreWriter};
+use lockstep_publisher::store::{FeedStore, StoreQueue, StoreWorker};
 use lockstep_runtime::agent::{Agent, Now};
 use lockstep_runtime::counters::Counters;
+use lockstep_runtime::worker::Worker;
 use lockstep_wire::mold::{self, Packet, Request};
 use lockstep_wire::soup::{ServerPacket, split_server};
 use std::io::{Read, Write};
@@ -41,7 +42,7 @@ pub mod feed_server {
     pub fn run(data: &[u8]) {
         let network = MemoryNetwork::new(1);
         let shared = Arc::<Shared>::default();
-        let (mut agent, mut writer) = start(&network, &shared);
+        let (mut agent, mut writer, mut worker) = start(&network, &shared);
         let any_port = Endpoint::Unicast(SocketAddr::new(CLIENT, 0));
         let socket = network.bind_datagram(CLIENT, any_port, 1 << 20).unwrap();
         let mut clients = [(); 3].map(|()| Client::new(&network));
@@ -70,6 +71,7 @@ pub mod feed_server {
             }
             for _ in 0..3 {
                 let monotonic_ns = network.now().as_nanos() as u64;
+                worker.do_work(Now { monotonic_ns });
                 agent.do_work(Now { monotonic_ns }).unwrap();
                 network.advance(network.now() + Duration::from_micros(50));
             }
@@ -91,7 +93,7 @@ pub mod feed_server {
 fn start(
     network: &MemoryNetwork,
     shared: &Arc<Shared>,
-) -> (FeedServerAgent<MemoryStorage, MemoryHost>, StoreWriter<MemoryStorage>) {
+) -> (FeedServerAgent<MemoryStorage, MemoryHost>, StoreQueue<MemoryStorage>, StoreWorker<MemoryStorage>) {
     let meta = JournalMeta {
         cluster_id: ClusterId([1; 16]),
         journal_id: JournalId([2; 16]),
@@ -112,11 +114,11 @@ fn start(
         },
         partition: 0,
         network: MemoryHost { network: network.clone(), address: SERVER.ip() },
-        store: store.reader(),
+        store: store.live_reader(),
         shared: Arc::clone(shared),
         authenticator: None,
     };
-    (FeedServerAgent::new(setup, &COUNTERS).unwrap(), writer)
+    (FeedServerAgent::new(setup, &COUNTERS).unwrap(), store.queue(writer), store.worker(Arc::clone(shared)))
 }
 
 fn check_responses(socket: &DatagramSocket) {

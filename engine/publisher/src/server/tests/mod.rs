@@ -1,5 +1,6 @@
 //! The feed server on the memory network, with a real store. The harness plays the publisher.
 
+mod disk;
 mod limits;
 mod retransmission;
 mod snapshots;
@@ -8,7 +9,7 @@ mod streams;
 
 use super::{Authenticator, FeedServerAgent, FeedServerSetup, Verdict};
 use crate::shared::Shared;
-use crate::store::{FeedStore, StoreWriter};
+use crate::store::{FeedStore, StoreQueue, StoreWorker};
 use lockstep_api::config::FeedConfig;
 use lockstep_core::Capacity;
 use lockstep_feed::{Checkpoint, FeedDay, Output, StreamId};
@@ -19,6 +20,7 @@ use lockstep_net::{ConnectionId, MemoryNetwork, MemoryStream};
 use lockstep_order_entry::MemoryHost;
 use lockstep_runtime::agent::{Agent, Now};
 use lockstep_runtime::counters::{CounterId, Counters};
+use lockstep_runtime::worker::{Wake, Worker};
 use lockstep_wire::soup::{self, LoginRequest, ServerPacket};
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read, Write};
@@ -80,7 +82,11 @@ struct Harness {
     agent: FeedServerAgent<MemoryStorage, MemoryHost>,
     shared: Arc<Shared>,
     data: MemoryStorage,
-    writer: StoreWriter<MemoryStorage>,
+    store: FeedStore<MemoryStorage>,
+    writer: StoreQueue<MemoryStorage>,
+    worker: StoreWorker<MemoryStorage>,
+    /// While set, the worker makes no progress.
+    is_disk_stalled: bool,
     checkpoint: Checkpoint,
     logins: Arc<Mutex<Logins>>,
     counters: Counters,
@@ -116,7 +122,7 @@ impl Harness {
             config,
             partition: 0,
             network: MemoryHost { network: network.clone(), address: host(1) },
-            store: store.reader(),
+            store: store.live_reader(),
             shared: Arc::clone(&shared),
             authenticator: Some(Box::new(Arc::clone(&logins))),
         };
@@ -125,9 +131,12 @@ impl Harness {
         Self {
             network,
             agent: FeedServerAgent::new(setup, &counters).unwrap(),
+            worker: store.worker(Arc::clone(&shared)),
+            is_disk_stalled: false,
             shared,
             data,
-            writer: resumed.writer,
+            writer: store.queue(resumed.writer),
+            store,
             checkpoint: resumed.checkpoint,
             logins,
             counters,
@@ -138,6 +147,7 @@ impl Harness {
         let day = FeedDay { session_name: padded(session), date, midnight: 0, is_rolled };
         self.checkpoint.begin_day(&day);
         self.writer.begin_day(&day);
+        self.flush();
     }
 
     fn publish(&mut self, stream: StreamId, count: u64) {
@@ -146,7 +156,27 @@ impl Harness {
             let mark = self.checkpoint.add(stream, &message);
             self.writer.message(stream, mark, &message);
         }
+        self.flush();
+    }
+
+    fn end_session(&mut self) {
+        self.writer.end_session();
+        self.flush();
+    }
+
+    /// Afterwards only the files have the messages so far.
+    fn forget_live_messages(&mut self) {
+        self.run_until_idle();
+        self.agent.server.store = self.store.live_reader();
+    }
+
+    fn flush(&mut self) {
         self.writer.flush().unwrap();
+        self.run_worker();
+    }
+
+    fn run_worker(&mut self) {
+        while !self.is_disk_stalled && self.worker.do_work(self.now()) == Wake::AtOnce {}
     }
 
     fn now(&self) -> Now {
@@ -156,6 +186,7 @@ impl Harness {
     /// Runs one duty cycle, and lets `elapsed` pass. Returns the work count.
     fn step(&mut self, elapsed: Duration) -> usize {
         let work = self.agent.do_work(self.now()).unwrap();
+        self.run_worker();
         self.network.advance(self.network.now() + elapsed);
         work
     }

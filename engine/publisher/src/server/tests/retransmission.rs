@@ -5,30 +5,30 @@ use lockstep_net::{DatagramSocket, Endpoint, Link};
 use lockstep_wire::mold::{self, Packet, Request};
 
 impl Harness {
-    fn bind(&self, at: u8, port: u16) -> DatagramSocket {
+    pub(super) fn bind(&self, at: u8, port: u16) -> DatagramSocket {
         let endpoint = Endpoint::Unicast(SocketAddr::new(host(at), port));
         self.network.bind_datagram(host(at), endpoint, 16 << 20).unwrap()
     }
 
-    fn ask(&mut self, socket: &DatagramSocket, datagram: &[u8]) -> Vec<Vec<u8>> {
+    pub(super) fn ask(&mut self, socket: &DatagramSocket, datagram: &[u8]) -> Vec<Vec<u8>> {
         socket.send_to(datagram, PUBLIC).unwrap();
         self.run_until_idle();
         responses(socket)
     }
 }
 
-fn request(session: &str, number: u64, count: u16) -> Vec<u8> {
+pub(super) fn request(session: &str, number: u64, count: u16) -> Vec<u8> {
     Request { session: padded(session), number, count }.encode().to_vec()
 }
 
-fn responses(socket: &DatagramSocket) -> Vec<Vec<u8>> {
+pub(super) fn responses(socket: &DatagramSocket) -> Vec<Vec<u8>> {
     let mut buffer = [0; 2 * mold::PACKET_LENGTH_MAX];
     let next = || Some(socket.receive(&mut buffer).unwrap()?.0).map(|end| buffer[..end].to_vec());
     std::iter::from_fn(next).collect()
 }
 
 /// Checks the messages of a response, and returns their numbers.
-fn numbers(response: &[u8]) -> Range<u64> {
+pub(super) fn numbers(response: &[u8]) -> Range<u64> {
     let packet = Packet::parse(response).unwrap();
     let numbers = packet.number()..packet.next_number();
     assert_eq!(packet.session(), padded(FIRST));

@@ -98,7 +98,7 @@ fn the_end_of_a_session_and_the_name_of_the_next_wait_too() {
     let mut voter = Voter::new();
     let mut wallet = voter.login(AWAIT_STANDBY);
     voter.commit(2, 1);
-    voter.node.writer.end_session();
+    voter.node.end_session();
     voter.commit(3, 0);
     assert_eq!(voter.read(&mut wallet, Some(2)), "standby 1..2");
     voter.node.begin_day(SECOND, 20_261_218, false);

@@ -32,7 +32,7 @@ fn end_of_session_follows_the_last_message_of_a_session() {
     node.begin_day(FIRST, 20_261_217, false);
     let mut client = node.login("ANY", "", 1);
     node.publish(ITCH, 5);
-    node.writer.end_session();
+    node.end_session();
     let whole = [accepted(FIRST, 1), itch(1..6), EndOfSession, Closed];
     assert_eq!(node.drain(&mut client), whole);
     assert_eq!(node.replay("", 1), whole);
@@ -67,7 +67,7 @@ fn a_login_ahead_of_the_node_waits_for_its_position() {
     assert_refused(&unknown.take(), "unknown session 20991231");
 
     let mut next_session = node.login("ANY", SECOND, 2);
-    node.writer.end_session();
+    node.end_session();
     node.run_until_idle();
     node.begin_day(SECOND, 20_261_218, false);
     node.publish(ITCH, 3);
@@ -121,6 +121,7 @@ fn damage_ends_the_connection_before_the_damaged_message() {
     let mut bytes = day.get(&stream_name(ITCH.0)).unwrap();
     *bytes.last_mut().unwrap() ^= 1;
     day.put(&stream_name(ITCH.0), &bytes);
+    node.forget_live_messages();
     assert_disconnected(&node.replay("", 1), "cannot read the feed store");
     assert_eq!(node.count(CounterId::FeedReadFailures), 1);
 }
@@ -159,7 +160,7 @@ fn drop_copy_names_the_session_after_a_past_one() {
     node.publish(own, 1);
     node.begin_day(FIRST, 20_261_218, true);
     for (session, date) in [(SECOND, 20_261_218), ("20261219", 20_261_219)] {
-        node.writer.end_session();
+        node.end_session();
         node.begin_day(session, date, false);
     }
     let mut client = node.login_at(DROP_COPY, "CLEAR", FIRST, 2);

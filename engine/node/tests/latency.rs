@@ -56,15 +56,20 @@ fn assert_delayed(node: &Node, delayed: &str, requests: u64) {
 
 /// A node without a cluster, and a client that is logged in.
 fn single_node(change: impl Fn(&mut Config)) -> (Cluster, Client) {
+    let (venue, [client, _]) = two_clients(change);
+    (venue, client)
+}
+
+fn two_clients(change: impl Fn(&mut Config)) -> (Cluster, [Client; 2]) {
     let mut venue = Cluster::of(&[1], |config| {
         config.cluster = Default::default();
         change(config);
     });
     venue.run("listening", |venue| venue.nodes[0].status().unwrap().listening().is_some());
-    let [mut client, _] = venue.log_in_at(0, Default::default());
-    client.quantity = 1;
+    let mut clients = venue.log_in_at(0, Default::default());
+    clients.iter_mut().for_each(|client| client.quantity = 1);
     venue.run_for(PROMPT);
-    (venue, client)
+    (venue, clients)
 }
 
 fn send_orders(client: &mut Client, numbers: std::ops::RangeInclusive<u32>) {
@@ -202,12 +207,14 @@ fn the_wait_for_a_full_ingress_ring_is_included() {
 
 #[test]
 fn a_full_side_ring_loses_no_request_and_blames_no_other_stage() {
-    let orders = TIMED_BATCHES_MAX as u32 + 100;
-    let (mut venue, mut client) = single_node(|config| config.journal.log_buffer_bytes = 8 << 20);
+    // At the venue's limit of unanswered requests, only a quiet client adds more.
+    let orders = TIMED_BATCHES_MAX as u32 + 10;
+    let (mut venue, [mut client, mut quiet]) = two_clients(|config| config.journal.log_buffer_bytes = 8 << 20);
     venue.nodes[0].hanging = Some(AgentName::Journal);
     let batches = venue.nodes[0].counter(CounterId::Batches);
     for number in 1..=orders {
-        send_orders(&mut client, number..=number);
+        let sender = if number <= TIMED_BATCHES_MAX as u32 { &mut client } else { &mut quiet };
+        send_orders(sender, number..=number);
         venue.step_by(STEP / 10);
     }
     assert!(venue.nodes[0].counter(CounterId::Batches) >= batches + u64::from(orders));

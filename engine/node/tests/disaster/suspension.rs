@@ -86,6 +86,7 @@ fn a_promoted_node_accepts_only_cancels_until_the_venue_is_enabled() {
         alice.order_where(3, b'S', &plain, |order| order.price = Price(11_000));
         alice.order_where(4, b'B', &pegged, |order| order.display = b'N');
         assert_eq!(responses(cluster, &mut alice), "AAAA");
+        bob.poll();
         bob.order_where(1, b'S', &pegged, |order| order.display = b'N');
         assert_eq!(responses(cluster, &mut bob), "A");
         cluster.await_convergence();

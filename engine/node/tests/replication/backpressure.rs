@@ -37,10 +37,13 @@ fn node_with_smaller_log_buffer_resumes_after_it_fills() {
     }
     let mut orders = 0;
     buyer.quantity = 1;
+    // The venue takes only some thousand requests without a commit, so they must be long.
+    let mut options = AppendageBuffer::new();
+    options.push_bytes(OptionTag::LONG_CLIENT_ORDER_ID, &[b'x'; 64]).unwrap();
     cluster.run("a full log buffer", |cluster| {
-        (0..20).for_each(|_| {
+        (0..2).for_each(|_| {
             orders += 1;
-            buyer.order(orders, b'B');
+            buyer.order_with(orders, b'B', &options);
         });
         buyer.poll();
         cluster.nodes[leader].counter(CounterId::LogBufferFull) > 0
@@ -94,4 +97,33 @@ fn the_first_burst_of_a_session_does_not_stall_another_one() {
 
     venue.run("the rest of the burst", |venue| counter(venue, CounterId::OpenOrders) == 1);
     assert_eq!(counter(&venue, CounterId::MessagesIn), u64::from(icebergs + BURST + 1));
+}
+
+/// Regression: a fill-or-kill order that missed its quantity had no execution, so nothing counted its scan.
+#[test]
+fn long_scans_slow_their_connection_and_short_ones_do_not() {
+    const FOK_ORDERS: u32 = 400;
+    for (resting, is_long) in [(10, false), (1_000, true)] {
+        let mut venue = Cluster::of(&[1], |config| {
+            config.cluster = Default::default();
+            config.capacity.open_orders_max = 4_000;
+        });
+        venue.run("listening", |venue| venue.nodes[0].status().unwrap().listening().is_some());
+        let [mut attacker, _] = venue.log_in_at(0, Default::default());
+        attacker.quantity = 1;
+        (1..=resting).for_each(|number| attacker.order(number, b'S'));
+        venue.run("the book", |_| attacker.poll().len() > resting as usize);
+
+        // Its own orders cannot fill it, but only a visit shows whose they are.
+        let mut fok = AppendageBuffer::new();
+        fok.push(OptionTag::MIN_QUANTITY, 2_u32).unwrap().push(OptionTag::SELF_TRADE_PREVENTION, b'O').unwrap();
+        attacker.quantity = 2;
+        for number in resting + 1..=resting + FOK_ORDERS {
+            attacker.order_where(number, b'B', &fok, |order| order.time_in_force = b'3');
+        }
+        venue.run("the responses", |_| attacker.poll().len() > (resting + FOK_ORDERS) as usize);
+        let counter = |id| venue.nodes[0].counter(id);
+        assert_eq!(counter(CounterId::OpenOrders), u64::from(resting));
+        assert_eq!(counter(CounterId::ConnectionsThrottled) > 0, is_long, "{resting} resting orders");
+    }
 }

@@ -111,7 +111,7 @@ impl Client {
             client_order_id: self.client_order_id,
         };
         change(&mut order);
-        let mut message = [0; 64];
+        let mut message = [0; 128];
         let length = order.encode(options.appendage(), &mut message);
         self.send(&message[..length]);
     }
@@ -121,7 +121,7 @@ impl Client {
     }
 
     fn send(&mut self, message: &[u8]) {
-        let mut frame = [0; 80];
+        let mut frame = [0; 144];
         let length = encode_unsequenced(message, &mut frame);
         self.unsent.extend_from_slice(&frame[..length]);
     }

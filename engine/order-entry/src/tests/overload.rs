@@ -39,7 +39,7 @@ fn no_session_starves_while_others_flood_the_ring() {
     let mut drained = 0usize;
     let mut longest_wait = 0;
     let mut served = [0usize; 5];
-    for _ in 0..CYCLES {
+    for index in (1..=CYCLES as u64).map(lockstep_record::LogIndex) {
         // Like the driver, read one budget from each connection that is not paused, in slot order.
         for slot in FLOODERS {
             if !harness.is_paused(slot) {
@@ -52,6 +52,7 @@ fn no_session_starves_while_others_flood_the_ring() {
             let taken = taken || !harness.is_paused(slot) && harness.feed(slot, QUERY) != 0;
             *since = Some((begun, taken));
         }
+        let first = harness.records.frames();
         for _ in 0..DRAINED {
             let Some((_, session, _)) = harness.next_record() else {
                 break;
@@ -63,6 +64,10 @@ fn no_session_starves_while_others_flood_the_ring() {
                 longest_wait = longest_wait.max(drained - begun);
             }
         }
+        let now = harness.clock.now();
+        harness.times.handle_sequenced(index, first..harness.records.frames(), now.monotonic_ns, now);
+        harness.times.handle_committed(index, now);
+        harness.times.handle_applied(index, 0);
         harness.work();
     }
     // A ring full of other clients' records, plus one budget for each of those clients.

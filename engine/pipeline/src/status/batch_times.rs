@@ -3,8 +3,8 @@
 //! Records have no room for a time, so the times travel in this side ring. The sequencer opens a slot, consensus and
 //! the engine stamp it in turn, and order entry takes it. Only the sequencer of this process opens slots, so replayed
 //! and replicated batches have none and cost no clock read. A slot is never overwritten before it is taken: while the
-//! ring is full, batches are not timed. Order entry also learns here which requests are answered; the times influence
-//! nothing.
+//! ring is full, batches are not timed. Order entry also learns here which requests are answered, and how long a
+//! commit takes.
 
 use crossbeam_utils::CachePadded;
 use lockstep_record::LogIndex;

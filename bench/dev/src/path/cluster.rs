@@ -13,7 +13,6 @@ use lockstep_node::stage::{Stage, run_cycle};
 use lockstep_node::stepped::SteppedNode;
 use lockstep_order_entry::MemoryHost;
 use lockstep_pipeline::secrets::cluster_keys::ClusterKeys;
-use lockstep_runtime::agent::{Now, Stop};
 use lockstep_runtime::counters::{CounterId, Counters};
 use lockstep_runtime::fatal::Fatal;
 use lockstep_runtime::platform::SimulatedMachine;
@@ -43,10 +42,14 @@ const STEP: Duration = Duration::from_millis(1);
 pub const LONE_STEP: Duration = Duration::from_micros(10);
 const STEPS_MAX: u32 = 20_000;
 
+/// Runs one duty cycle of the named agent, for example to time it.
+pub type RunAgent = Box<dyn FnMut(AgentName, &mut dyn FnMut())>;
+
 pub struct Cluster {
     pub network: MemoryNetwork,
     /// The time between two duty cycles.
     pub step: Duration,
+    pub run_agent: Option<RunAgent>,
     /// The leader is the first.
     nodes: Vec<Node>,
 }
@@ -65,7 +68,7 @@ impl Cluster {
     pub fn start() -> Result<Self> {
         let network = MemoryNetwork::new(1);
         let nodes = NODES.iter().map(|id| Node::start(*id, &network)).collect::<Result<_>>()?;
-        let mut cluster = Self { network, step: STEP, nodes };
+        let mut cluster = Self { network, step: STEP, run_agent: None, nodes };
         let leader = cluster.wait_for("a leader", |cluster| Ok(cluster.nodes.iter().position(Node::is_serving)))?;
         cluster.nodes.swap(0, leader);
         for firm in [1, 2] {
@@ -79,6 +82,17 @@ impl Cluster {
 
     pub fn leader(&self) -> &Node {
         &self.nodes[0]
+    }
+
+    pub fn nodes(&self) -> &[Node] {
+        &self.nodes
+    }
+
+    /// Cuts the links between the node at this index and the other nodes.
+    pub fn cut_off(&self, index: usize) {
+        let host = self.nodes[index].host;
+        let others = self.nodes.iter().map(|node| node.host).filter(|other| *other != host);
+        self.network.partition(&[host], &Vec::from_iter(others));
     }
 
     /// Steps the nodes until `poll` returns a value.
@@ -96,6 +110,9 @@ impl Cluster {
         self.network.advance(self.network.now() + self.step);
         for node in &self.nodes {
             node.machine.advance(self.step);
+        }
+        if let Some(run_agent) = &mut self.run_agent {
+            return self.nodes.iter_mut().try_for_each(|node| node.cycle_by_agent(run_agent));
         }
         cycle_leader(&mut self.nodes)?;
         cycle_follower(&mut self.nodes)?;
@@ -153,8 +170,26 @@ impl Node {
         self.stepped.status.applied().digest
     }
 
-    fn is_serving(&self) -> bool {
+    pub fn is_serving(&self) -> bool {
         self.stepped.status.is_serving() && self.counter(CounterId::FeedLive) == 1
+    }
+
+    /// Runs duty cycles until the agents have no more work.
+    fn cycle_by_agent(&mut self, run_agent: &mut RunAgent) -> Result<(), Fatal> {
+        let SteppedNode { agents, workers, stop, .. } = &mut self.stepped;
+        let now = self.machine.now();
+        loop {
+            let mut work = 0;
+            for agent in agents.iter_mut() {
+                let mut result = Ok(0);
+                run_agent(agent.name(), &mut || result = agent.do_work(now, stop));
+                work += result?;
+            }
+            workers.iter_mut().filter(|worker| worker.is_due(now)).for_each(|worker| worker.do_work(now));
+            if work == 0 {
+                return Ok(());
+            }
+        }
     }
 
     /// Like [`SteppedNode::cycle`], but each counted thread of the default layout runs in a function of its own.
@@ -165,13 +200,23 @@ impl Node {
         order_thread(order_path, &self.machine)?;
         for agent in others {
             if agent.name() == AgentName::Publisher {
-                publisher_thread(agent, now, stop)?;
+                let mut result = Ok(1);
+                publisher_thread(&mut || {
+                    while matches!(result, Ok(1..)) {
+                        result = agent.do_work(now, stop);
+                    }
+                });
+                result?;
             } else {
                 agent.do_work(now, stop)?;
             }
         }
         for worker in workers.iter_mut().filter(|worker| worker.is_due(now)) {
-            worker.do_work(now);
+            if worker.name() == "feed-store" {
+                publisher_thread(&mut || worker.do_work(now));
+            } else {
+                worker.do_work(now);
+            }
         }
         Ok(())
     }
@@ -192,10 +237,12 @@ fn order_thread(agents: &mut [Stage], machine: &SimulatedMachine) -> Result<usiz
     run_cycle(agents, || machine.now())
 }
 
+/// The feed store's worker counts with the publisher, so that work cannot hide by moving between them.
 #[inline(never)]
-fn publisher_thread(publisher: &mut Stage, now: Now, stop: &Stop) -> Result<(), Fatal> {
-    while publisher.do_work(now, stop)? != 0 {}
-    Ok(())
+fn publisher_thread(work: &mut dyn FnMut()) {
+    work();
+    // A tail call would remove this function from the call stack.
+    std::hint::black_box(());
 }
 
 pub fn user(session: usize) -> String {

@@ -4,8 +4,8 @@
 //! and disks. Nothing is timed, and every run does the same work. `cargo xtask ratchet` finds [`measure_batched`],
 //! [`measure_lone`], and the nodes and threads of `cluster.rs` by their names.
 
-mod clients;
-mod cluster;
+pub mod clients;
+pub mod cluster;
 
 use anyhow::{Result, ensure};
 use clap::Args;

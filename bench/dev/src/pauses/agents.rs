@@ -1,8 +1,9 @@
-//! A node's agents behind order entry, stepped on this thread with a simulated clock.
+//! A node's agents, stepped on this thread with a simulated clock.
 
+use super::connections::Connections;
 use super::control::{self, ControlEnds};
 use super::thread_time::thread_time_ns;
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, anyhow, bail, ensure};
 use lockstep_api::config::Config;
 use lockstep_control::admin::CommandContext;
 use lockstep_control::disk_space::SpaceMonitor;
@@ -14,13 +15,16 @@ use lockstep_pipeline::egress::{TAG_MESSAGE, read_message};
 use lockstep_pipeline::engine::EngineAgent;
 use lockstep_pipeline::journal::segments::SegmentWorker;
 use lockstep_pipeline::status::Status;
+use lockstep_publisher::publisher::{Log, PublisherAgent, PublisherParts};
+use lockstep_publisher::shared::Shared;
+use lockstep_publisher::store::FeedStore;
 use lockstep_record::Term;
 use lockstep_record::command::StartTimeline;
 use lockstep_runtime::agent::{Agent, Now};
-use lockstep_runtime::counters::Counters;
+use lockstep_runtime::counters::{Counter, CounterId, Counters};
 use lockstep_runtime::platform::{SharedPlatform, SimulatedMachine};
-use lockstep_runtime::ring::{Consumer, Producer};
-use lockstep_runtime::worker::Worker;
+use lockstep_runtime::ring::{self, Consumer, Producer};
+use lockstep_runtime::worker::{Wake, Worker};
 use lockstep_storage::recovery::{Finish, Recovered, recover};
 use lockstep_storage::stream_agent::StreamAgent;
 use std::cell::Cell;
@@ -45,13 +49,15 @@ const MESSAGE_TYPE_AT: usize = 3;
 /// The processor time of each duty cycle.
 #[derive(Default)]
 pub struct Cycles {
-    /// Sequencer, consensus and engine together.
+    /// Sequencer, consensus and engine together. In a cluster, consensus alone.
     pub order_path_ns: Vec<u64>,
-    pub stream_store_ns: Vec<u64>,
+    pub order_entry_ns: Vec<u64>,
+    pub publisher_ns: Vec<u64>,
 }
 
 pub struct Agents {
     pub engine: EngineAgent,
+    pub connections: Connections,
     pub clock: Arc<SimulatedMachine>,
     pub cycles: Cycles,
     /// The number of OUCH messages so far, by message type.
@@ -61,10 +67,14 @@ pub struct Agents {
     sequencer: Box<dyn Agent>,
     consensus: Box<dyn Agent>,
     stream_store: Box<dyn Agent>,
+    publisher: Box<dyn Agent>,
+    feed_store: Box<dyn Worker>,
+    feed_failures: Counter,
     journal: Box<dyn Agent>,
     segments: Box<dyn Worker>,
     ingress: Producer,
     egress: Consumer,
+    to_order_entry: Producer,
     buffer: Arc<LogBuffer>,
     begun: Instant,
     finish: Finish,
@@ -80,7 +90,7 @@ impl Agents {
         );
         let config = Config::parse(&text).map_err(|error| anyhow!("configuration: {error}"))?;
         format_journal(&config)?;
-        let Recovered { machine, log, mut streams, finish, .. } = recover(&config, |_| ())?;
+        let Recovered { machine, data, log, mut streams, reader, finish, .. } = recover(&config, |_| ())?;
         // A node keeps the two files of each session open, as far as its descriptors allow.
         let descriptors = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
         streams.keep_open(descriptors.unwrap_or(u64::MAX) as usize / 3);
@@ -93,7 +103,27 @@ impl Agents {
         let consensus = InstantCommit { election: Rc::clone(&election), committed: path.consensus.committed };
         let PathEnds { ingress, operator, mut egress, results, queries, status, .. } = path.ends;
         let stream_store = StreamAgent::new(egress.remove(0), streams, Arc::clone(&status), &counters);
+        // The egress ring has only two readers, and this bench is one of them.
+        let (to_order_entry, mut forwarded) = ring::create(config.network.egress_ring_bytes as usize, 1)?;
+        let connections = Connections::new(&config, forwarded.remove(0), reader, &status, &platform, &counters)?;
+        let shared = Arc::new(Shared::new(Arc::clone(&status)));
+        shared.set_receivers(true);
+        let store = FeedStore::new(&data, platform.boot_id()?);
+        let feed_store = store.worker(Arc::clone(&shared));
+        let publisher = PublisherParts {
+            log: Log { journal: path.log.storage, meta: path.log.meta, buffer: Arc::clone(&path.log.buffer) },
+            store,
+            shared,
+            status: Arc::clone(&status),
+            platform: Arc::clone(&platform),
+            is_clustered: false,
+            catch_up_free_bytes_min: 0,
+        };
         let mut agents = Self {
+            connections,
+            publisher: Box::new(PublisherAgent::new(publisher, None, &counters)),
+            feed_store: Box::new(feed_store),
+            feed_failures: counters.counter(CounterId::FeedFailures),
             engine: path.engine,
             clock,
             cycles: Cycles::default(),
@@ -107,6 +137,7 @@ impl Agents {
             segments: Box::new(SegmentWorker::new(path.log.preparer, None)),
             ingress,
             egress: egress.remove(0),
+            to_order_entry,
             buffer: path.log.buffer,
             begun: Instant::now(),
             finish,
@@ -164,9 +195,12 @@ impl Agents {
         let before_ns = thread_time_ns();
         let work = self.sequencer.do_work(now)? + self.consensus.do_work(now)? + self.engine.do_work(now)?;
         self.cycles.order_path_ns.push(thread_time_ns() - before_ns);
-        self.store_streams(now)?;
+        let frames = self.forward_messages();
+        time_until_idle(&mut self.cycles.order_entry_ns, || self.connections.do_work(now.monotonic_ns))?;
+        while self.stream_store.do_work(now)? != 0 {}
+        self.publish(now)?;
         self.write_journal(UNWRITTEN_BYTES_MAX)?;
-        Ok(work + self.count_messages())
+        Ok(work + frames)
     }
 
     /// Writes the rest of the log, and removes the log buffer from shared memory.
@@ -175,13 +209,15 @@ impl Agents {
         Ok(self.finish.after_clean_stop()?)
     }
 
-    fn store_streams(&mut self, now: Now) -> Result<()> {
+    fn publish(&mut self, now: Now) -> Result<()> {
         loop {
-            let before_ns = thread_time_ns();
-            if self.stream_store.do_work(now)? == 0 {
+            time_until_idle(&mut self.cycles.publisher_ns, || Ok(self.publisher.do_work(now)?))?;
+            ensure!(self.feed_failures.get() == 0, "the publisher has failed");
+            while self.feed_store.do_work(now) == Wake::AtOnce {}
+            // A full queue to the store's worker makes it pause.
+            if self.status.feed.index() >= self.status.applied_index().0 {
                 return Ok(());
             }
-            self.cycles.stream_store_ns.push(thread_time_ns() - before_ns);
         }
     }
 
@@ -194,10 +230,12 @@ impl Agents {
         Ok(())
     }
 
-    /// Empties the egress ring. Returns the number of frames.
-    fn count_messages(&mut self) -> usize {
+    /// Passes the egress ring's frames to order entry, and counts the messages. Returns the number of frames.
+    fn forward_messages(&mut self) -> usize {
         let mut frames = 0;
-        while let Some(frame) = self.egress.peek() {
+        while let Some(frame) = self.egress.peek()
+            && self.to_order_entry.push(frame.tag, frame.payload)
+        {
             if frame.tag == TAG_MESSAGE
                 && let Some(message) = read_message(frame.payload)
             {
@@ -208,6 +246,18 @@ impl Agents {
         }
         self.egress.publish();
         frames
+    }
+}
+
+/// Runs duty cycles until one finds no work, and records the time of each.
+fn time_until_idle(times_ns: &mut Vec<u64>, mut duty_cycle: impl FnMut() -> Result<usize>) -> Result<()> {
+    loop {
+        let before_ns = thread_time_ns();
+        let work = duty_cycle()?;
+        times_ns.push(thread_time_ns() - before_ns);
+        if work == 0 {
+            return Ok(());
+        }
     }
 }
 

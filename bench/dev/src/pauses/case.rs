@@ -89,6 +89,8 @@ impl Case {
         venue.settle()?;
         let open = venue.machine().open_order_count();
         ensure!(open == ordinary + deep, "{open} orders are open, not {}", ordinary + deep);
+        let connections = venue.agents.connections.logged_in();
+        ensure!(connections >= size.sessions.into(), "order entry has only {connections} connections");
         Ok(())
     }
 }

@@ -7,6 +7,8 @@
 mod agents;
 mod case;
 mod cases;
+mod cluster;
+mod connections;
 mod control;
 mod definition;
 mod order;
@@ -52,6 +54,8 @@ pub struct PausesReport {
     size: Size,
     rounds: u16,
     pauses: Vec<Pause>,
+    /// The cases in a cluster, whose `longest_ns` is that of consensus.
+    cluster: Vec<Pause>,
     /// The cases that did not have their intended effect.
     failures: Vec<String>,
 }
@@ -62,7 +66,8 @@ struct Pause {
     cycles: usize,
     /// The longest duty cycle of sequencer, consensus and engine together.
     longest_ns: u64,
-    stream_store_longest_ns: u64,
+    order_entry_longest_ns: u64,
+    publisher_longest_ns: u64,
     /// Set if the operation is atomic: what its time is proportional to.
     item: Option<&'static str>,
     items: u32,
@@ -70,9 +75,10 @@ struct Pause {
 
 pub fn run(arguments: &PausesArgs) -> Result<PausesReport> {
     let filters = &arguments.filters;
-    let is_selected = |case: &&Case| filters.is_empty() || filters.iter().any(|text| case.name.contains(text));
-    let selected = Vec::from_iter(cases::all().filter(is_selected));
-    ensure!(!selected.is_empty(), "no case has one of {filters:?} in its name");
+    let is_selected = |name: &str| filters.is_empty() || filters.iter().any(|text| name.contains(text));
+    let selected = Vec::from_iter(cases::all().filter(|case| is_selected(case.name)));
+    let in_cluster = Vec::from_iter(cluster::CASES.iter().filter(|case| is_selected(case.name)));
+    ensure!(selected.len() + in_cluster.len() != 0, "no case has one of {filters:?} in its name");
     let size = Size::divided_by(arguments.shrink);
     let mut results = Vec::from_iter(selected.iter().map(|_| Vec::new()));
     arguments.dir.with(|dir| {
@@ -95,8 +101,16 @@ pub fn run(arguments: &PausesArgs) -> Result<PausesReport> {
             Err(error) => failures.push(format!("{}: {error:#}", case.name)),
         }
     }
+    let mut cluster = Vec::new();
+    for case in in_cluster {
+        let rounds = (0..arguments.rounds).map(|_| case.run((cluster::REQUESTS / arguments.shrink).into()));
+        match rounds.collect::<Result<Vec<_>>>().and_then(|rounds| Pause::of_cycles(case.name, &rounds)) {
+            Ok(pause) => cluster.push(pause),
+            Err(error) => failures.push(format!("{}: {error:#}", case.name)),
+        }
+    }
     let setting = Setting::new("none", "local", "agents stepped on one thread");
-    Ok(PausesReport { setting, size, rounds: arguments.rounds, pauses, failures })
+    Ok(PausesReport { setting, size, rounds: arguments.rounds, pauses, cluster, failures })
 }
 
 fn run_in_new_venue(cases: &[&Case], size: Size, directory: &Path) -> Result<Vec<Result<Measurement>>> {
@@ -117,22 +131,31 @@ fn run_in_new_venue(cases: &[&Case], size: Size, directory: &Path) -> Result<Vec
 impl Pause {
     fn of(case: &Case, rounds: Vec<Result<Measurement>>) -> Result<Self> {
         let rounds = rounds.into_iter().collect::<Result<Vec<_>>>()?;
-        let longest = |times: fn(&Cycles) -> &[u64]| {
-            longest_of_minima(&Vec::from_iter(rounds.iter().map(|round| times(&round.cycles))))
-        };
+        let items = rounds[0].items;
+        let cycles = Vec::from_iter(rounds.into_iter().map(|round| round.cycles));
+        Ok(Self { item: case.item, items, ..Self::of_cycles(case.name, &cycles)? })
+    }
+
+    fn of_cycles(case: &'static str, rounds: &[Cycles]) -> Result<Self> {
+        let longest = |times: fn(&Cycles) -> &[u64]| longest_of_minima(&Vec::from_iter(rounds.iter().map(times)));
         Ok(Self {
-            case: case.name,
-            cycles: rounds[0].cycles.order_path_ns.len(),
+            case,
+            cycles: rounds[0].order_path_ns.len(),
             longest_ns: longest(|cycles| &cycles.order_path_ns)?,
-            stream_store_longest_ns: longest(|cycles| &cycles.stream_store_ns)?,
-            item: case.item,
-            items: rounds[0].items,
+            order_entry_longest_ns: longest(|cycles| &cycles.order_entry_ns)?,
+            publisher_longest_ns: longest(|cycles| &cycles.publisher_ns)?,
+            item: None,
+            items: 0,
         })
     }
 
-    /// By default the stream store shares the order thread, so the target applies to it too.
+    fn longest_us(&self) -> [u64; 3] {
+        [self.longest_ns, self.order_entry_longest_ns, self.publisher_longest_ns].map(|ns| ns / 1_000)
+    }
+
+    /// The target applies to each agent that an order or its market data waits for.
     fn worst_ns(&self) -> u64 {
-        self.longest_ns.max(self.stream_store_longest_ns)
+        self.longest_ns.max(self.order_entry_longest_ns).max(self.publisher_longest_ns)
     }
 }
 
@@ -160,7 +183,7 @@ impl Report for PausesReport {
 
     /// The longest case that is not atomic, and every other one that misses the target.
     fn targets(&self) -> Vec<Target> {
-        let bounded = || self.pauses.iter().filter(|pause| pause.item.is_none());
+        let bounded = || self.pauses.iter().chain(&self.cluster).filter(|pause| pause.item.is_none());
         let longest_ns = bounded().map(Pause::worst_ns).max();
         let mut targets = Vec::new();
         for pause in bounded() {
@@ -179,14 +202,21 @@ impl fmt::Display for PausesReport {
         writeln!(f, "{firms} firms, {sessions} sessions, {instruments} instruments, {assets} assets")?;
         writeln!(f, "{orders} open orders, of which {deep} are in one session and one book")?;
         writeln!(f, "processor time of the longest duty cycle; each is the least of {} rounds\n", self.rounds)?;
-        let mut table = report_table(["case", "cycles", "longest µs", "stream store µs", "atomic"]);
+        let mut table = report_table(["case", "cycles", "matching µs", "order entry µs", "publisher µs", "atomic"]);
         for pause in &self.pauses {
             let Pause { case, cycles, longest_ns, items, .. } = *pause;
             let atomic = match pause.item {
                 Some(item) => format!("{items} x {} ns per {item}", longest_ns / u64::from(items)),
                 None => String::new(),
             };
-            table.row(cells![case, cycles, longest_ns / 1_000, pause.stream_store_longest_ns / 1_000, atomic]);
+            let [matching, order_entry, publisher] = pause.longest_us();
+            table.row(cells![case, cycles, matching, order_entry, publisher, atomic]);
+        }
+        writeln!(f, "{table}")?;
+        let mut table = report_table(["in a cluster", "cycles", "replication µs", "order entry µs", "publisher µs"]);
+        for pause in &self.cluster {
+            let [replication, order_entry, publisher] = pause.longest_us();
+            table.row(cells![pause.case, pause.cycles, replication, order_entry, publisher]);
         }
         table.fmt(f)
     }
@@ -210,11 +240,14 @@ mod tests {
         assert!(report.failures.is_empty(), "{:#?}", report.failures);
         assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
 
-        for pause in &mut report.pauses {
+        for pause in report.pauses.iter_mut().chain(&mut report.cluster) {
             pause.longest_ns = PAUSE_NS_MAX + u64::from(pause.item.is_some());
-            pause.stream_store_longest_ns = 0;
+            (pause.order_entry_longest_ns, pause.publisher_longest_ns) = (0, 0);
         }
         assert_eq!(report.verdict(), Verdict::Ok);
+        report.cluster[0].publisher_longest_ns = PAUSE_NS_MAX + 1;
+        assert_eq!(report.verdict(), Verdict::TargetMissed);
+        report.cluster.clear();
         report.pauses.iter_mut().find(|pause| pause.item.is_none()).unwrap().longest_ns += 1;
         assert_eq!(report.verdict(), Verdict::TargetMissed);
     }
@@ -232,6 +265,9 @@ mod tests {
         for case in cases::all() {
             let section = if case.item.is_some() { atomic } else { bounded };
             assert!(section.contains(&format!("\n| {} |", case.name)), "docs/reference/pauses.md: {}", case.name);
+        }
+        for case in cluster::CASES {
+            assert!(page.contains(&format!("\n| {} |", case.name)), "docs/reference/pauses.md: {}", case.name);
         }
     }
 }

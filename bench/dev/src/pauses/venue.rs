@@ -156,10 +156,10 @@ impl Venue {
         self.settle()
     }
 
-    /// Queues a login through a gateway. The session's id is also its connection handle and its token.
+    /// Queues a login through a gateway. The session's id is also its token.
     pub fn log_in(&mut self, session: u32) -> Result<()> {
         let login = Login {
-            connection: session.into(),
+            connection: self.agents.connections.open(session),
             requested_number: 0,
             peer_address: [0; 16],
             peer_port: 0,

@@ -185,7 +185,7 @@ fn reconnect(venue: &mut Venue, connect: fn(&mut Venue, u32) -> Result<()>) -> R
 
 fn resume(venue: &mut Venue, session: u32) -> Result<()> {
     let resume = Resume {
-        connection: session.into(),
+        connection: venue.agents.connections.open(session),
         requested_number: venue.session(session).next_outbound.0,
         peer_address: [0; 16],
         peer_port: 0,

@@ -13,6 +13,7 @@ mod fix;
 pub mod itch;
 pub mod local;
 pub mod market;
+mod neighbours;
 mod order;
 mod path;
 mod pauses;
@@ -59,6 +60,8 @@ enum Command {
     Feed(feed::FeedArgs),
     /// Measure the FIX translator's processor time per order, and its latency against a byte relay
     Fix(fix::FixArgs),
+    /// Measure what each kind of bad neighbour costs a quiet client and a subscriber
+    Neighbours(neighbours::NeighboursArgs),
     /// Measure a running venue as `lockstep bench order` does, against an echo server or with its counters
     Order(Box<order::OrderArgs>),
     /// Pass requests through a simulated cluster of the continuous preset, for the instruction ratchet
@@ -86,6 +89,7 @@ pub fn run(arguments: &Arguments, stdout: &mut dyn Write) -> Result<Verdict> {
         Command::Engine(args) => out.report("engine", &engine::run(args)?),
         Command::Feed(args) => feed::run(args, out),
         Command::Fix(args) => out.report("fix", &fix::run(args)?),
+        Command::Neighbours(args) => out.report("neighbours", &neighbours::run(args)?),
         Command::Order(args) => order::order(args, out),
         Command::Path(args) => out.report("path", &path::run(args)?),
         Command::Pauses(args) => out.report("pauses", &pauses::run(args)?),

@@ -94,6 +94,7 @@ const PARTS: &[Part] = &[
         Alone, Plain(|sh| run_interop(sh, &interop_python(sh)?, "trading_attack", &["latency"]))),
     part("scale", "a cluster with 1,500 pairs and 60,000 customers trades through faults", Alone, Plain(scale)),
     part("pauses", "in a large venue, only atomic operations stop matching for more than 2 ms", Alone, Plain(pauses)),
+    part("neighbours", "a quiet client beside bad neighbours meets its targets", Alone, Plain(neighbours)),
     part("wire", "the wire-to-wire bench recognises the packets of every leg", Alone, Plain(wire)),
     part("doc", "rustdoc, warnings denied", Alone, Plain(doc)),
     part("systemd", "the packaged services under systemd: restarts, the watchdog, upgrades, a cluster",
@@ -332,6 +333,12 @@ fn scale(sh: &Shell) -> Result<()> {
 fn pauses(sh: &Shell) -> Result<()> {
     let dev = dev_binary(sh)?;
     Ok(cmd!(sh, "{dev} bench pauses --rounds 5").run()?)
+}
+
+fn neighbours(sh: &Shell) -> Result<()> {
+    release_binary(sh)?;
+    let dev = dev_binary(sh)?;
+    Ok(cmd!(sh, "{dev} bench neighbours").run()?)
 }
 
 /// Only the host's noise may make the run invalid.

@@ -160,10 +160,9 @@ impl<S: StreamSource> OrderEntry<S> {
                 (why, Some(ResumeRefusal::LoggedOut))
             }
         };
-        // A client that has only shut down its sending side is still reading. A gateway sends a logout for that. The
-        // connection is closed once it has caught up.
-        let is_reading = ended.leaving.is_some_and(|how| is_link || how == DisconnectCause::ClientClosed);
-        let must_catch_up = is_reading && ended.lagging && end != ConnectionEnd::Operator;
+        // A client that has logged out or shut down its sending side still expects the responses to its last requests.
+        // The connection is closed once it has caught up.
+        let must_catch_up = ended.leaving.is_some() && ended.lagging && end != ConnectionEnd::Operator;
         ended.ending |= must_catch_up;
         self.log_session_end(session, peer, why);
         if must_catch_up {

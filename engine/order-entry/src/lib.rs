@@ -710,6 +710,13 @@ impl<S: StreamSource> OrderEntry<S> {
             let Some(connection) = self.connections[slot].as_mut() else {
                 continue;
             };
+            // After a logout, a client that stops reading has no idle timer.
+            let is_catching_up = connection.ending && connection.leaving.is_some() && connection.closing == Closing::No;
+            if is_catching_up && now_ns.saturating_sub(connection.soup.sent_ns()) >= self.timing.idle_timeout_ns {
+                let id = connection.id;
+                self.end_connection(id, false, out);
+                continue;
+            }
             let is_link_silent = connection.link.is_some() && connection.soup.is_pending_in_silence(now_ns);
             let action = connection.soup.poll_timer(now_ns, self.read_ns);
             let Some(action) = action.or(is_link_silent.then_some(TimerAction::SendHeartbeat)) else {

@@ -229,6 +229,11 @@ impl<S: StreamSource> OrderEntry<S> {
     pub(super) fn begin_session(&mut self, id: ConnectionId, session: SessionId, out: &mut impl Out) {
         let before = self.sessions[session.0 as usize].slot.replace(id.slot());
         self.counters.logged_in.add(before.is_none().into());
+        // An earlier connection may still catch up after its logout. A session must not occupy many slots that way.
+        let earlier = before.and_then(|slot| self.connections[slot as usize].as_ref());
+        if let Some(earlier) = earlier.filter(|c| c.ending && c.id != id) {
+            self.end_connection(earlier.id, false, out);
+        }
         self.resume(id, out);
         out.allow_bypass(id, session);
     }

@@ -339,3 +339,48 @@ fn a_busy_session_catches_up_although_its_file_never_does() {
     assert_eq!(harness.sent(0), packets.concat());
     assert!(!harness.order_entry.connection(id(0)).unwrap().lagging);
 }
+
+/// Logs in at message 1 while the disk stalls, and logs out. Returns the messages that the client still expects.
+fn log_out_during_replay(harness: &mut Harness) -> Vec<u8> {
+    let mut expected = harness.emit(20, true);
+    harness.order_entry.streams.is_stalled = true;
+    harness.log_in(0, 1, 1);
+    harness.sent(0);
+    expected.extend(harness.emit(30, true));
+    harness.feed(0, &lockstep_wire::soup::LOGOUT_REQUEST);
+    assert_eq!(harness.wait_record().0, Kind::LOGOUT);
+    harness.control(&Control::ConnectionEnded {
+        gateway: GatewayId(1),
+        connection: id(0).0,
+        session: SESSION,
+        epoch: ConnectionEpoch(1),
+        why: ConnectionEnd::Logout,
+    });
+    assert!(harness.out.closed.is_empty());
+    expected
+}
+
+/// Regression: the logout overtook the worker's read, so the client got no response to its last orders.
+#[test]
+fn a_logout_waits_for_the_replay() {
+    let mut harness = Harness::new();
+    let expected = log_out_during_replay(&mut harness);
+    harness.order_entry.streams.is_stalled = false;
+    (0..4).for_each(|_| harness.work());
+    assert_eq!(harness.sent(0), expected);
+    assert_eq!(harness.out.closed[&id(0).0], "flush");
+}
+
+#[test]
+fn a_replay_after_a_logout_ends_with_the_next_login_or_the_idle_time() {
+    let mut harness = Harness::new();
+    log_out_during_replay(&mut harness);
+    harness.log_in(1, 2, harness.next_number);
+    assert_eq!(Vec::from_iter(harness.out.closed.keys()), [&id(0).0]);
+
+    let mut harness = Harness::new();
+    log_out_during_replay(&mut harness);
+    harness.now_ns += Timing::default().idle_timeout_ns;
+    harness.work();
+    assert_eq!(Vec::from_iter(harness.out.closed.keys()), [&id(0).0]);
+}

@@ -11,6 +11,8 @@ pub struct Case {
     pub covers: &'static [&'static str],
     /// Set if the operation is atomic: what its time is proportional to.
     pub item: Option<&'static str>,
+    /// Whether the publisher lists all orders or balances for drop copy, which is atomic.
+    pub lists_drop_copy: bool,
     pub start: Start,
     /// Measures once, checks the effect, and undoes what it has changed, except for orders and connections.
     script: fn(&mut Venue) -> Result<()>,
@@ -30,13 +32,18 @@ pub enum Start {
 }
 
 pub const fn case(name: &'static str, covers: &'static [&'static str], script: fn(&mut Venue) -> Result<()>) -> Case {
-    Case { name, covers, item: None, start: Start::AllOrders, script }
+    Case { name, covers, item: None, lists_drop_copy: false, start: Start::AllOrders, script }
 }
 
 impl Case {
     /// Exempts the case from the target. `docs/reference/pauses.md` must say why, and which limit bounds it.
     pub const fn atomic(self, item: &'static str) -> Self {
         Self { item: Some(item), ..self }
+    }
+
+    /// Exempts the publisher from the target. `docs/reference/pauses.md` must list the case for it.
+    pub const fn listing_drop_copy(self) -> Self {
+        Self { lists_drop_copy: true, ..self }
     }
 
     pub const fn starting(self, start: Start) -> Self {

@@ -32,6 +32,8 @@ use venue::{Measurement, Venue};
 
 /// The target for every case that is not atomic.
 const PAUSE_NS_MAX: u64 = 2_000_000;
+/// The publisher repeats the engine's work, and then derives ITCH and drop copy from it.
+const PUBLISHER_NS_MAX: u64 = 2 * PAUSE_NS_MAX;
 
 #[derive(Clone, Debug, Args)]
 pub struct PausesArgs {
@@ -68,6 +70,7 @@ struct Pause {
     longest_ns: u64,
     order_entry_longest_ns: u64,
     publisher_longest_ns: u64,
+    lists_drop_copy: bool,
     /// Set if the operation is atomic: what its time is proportional to.
     item: Option<&'static str>,
     items: u32,
@@ -133,7 +136,12 @@ impl Pause {
         let rounds = rounds.into_iter().collect::<Result<Vec<_>>>()?;
         let items = rounds[0].items;
         let cycles = Vec::from_iter(rounds.into_iter().map(|round| round.cycles));
-        Ok(Self { item: case.item, items, ..Self::of_cycles(case.name, &cycles)? })
+        Ok(Self {
+            item: case.item,
+            items,
+            lists_drop_copy: case.lists_drop_copy,
+            ..Self::of_cycles(case.name, &cycles)?
+        })
     }
 
     fn of_cycles(case: &'static str, rounds: &[Cycles]) -> Result<Self> {
@@ -144,6 +152,7 @@ impl Pause {
             longest_ns: longest(|cycles| &cycles.order_path_ns)?,
             order_entry_longest_ns: longest(|cycles| &cycles.order_entry_ns)?,
             publisher_longest_ns: longest(|cycles| &cycles.publisher_ns)?,
+            lists_drop_copy: false,
             item: None,
             items: 0,
         })
@@ -151,11 +160,6 @@ impl Pause {
 
     fn longest_us(&self) -> [u64; 3] {
         [self.longest_ns, self.order_entry_longest_ns, self.publisher_longest_ns].map(|ns| ns / 1_000)
-    }
-
-    /// The target applies to each agent that an order or its market data waits for.
-    fn worst_ns(&self) -> u64 {
-        self.longest_ns.max(self.order_entry_longest_ns).max(self.publisher_longest_ns)
     }
 }
 
@@ -181,19 +185,24 @@ impl Report for PausesReport {
         self.failures.clone()
     }
 
-    /// The longest case that is not atomic, and every other one that misses the target.
     fn targets(&self) -> Vec<Target> {
         let bounded = || self.pauses.iter().chain(&self.cluster).filter(|pause| pause.item.is_none());
-        let longest_ns = bounded().map(Pause::worst_ns).max();
-        let mut targets = Vec::new();
-        for pause in bounded() {
-            if pause.worst_ns() > PAUSE_NS_MAX || Some(pause.worst_ns()) == longest_ns {
-                let name = format!("{}, ms", pause.case);
-                targets.push(Target::at_most(&name, pause.worst_ns() as f64 / 1e6, PAUSE_NS_MAX as f64 / 1e6));
-            }
-        }
+        let order_path = bounded().map(|it| (it.case, it.longest_ns.max(it.order_entry_longest_ns)));
+        let publisher = bounded().filter(|it| !it.lists_drop_copy).map(|it| (it.case, it.publisher_longest_ns));
+        let mut targets = longest_and_missed("order path", &Vec::from_iter(order_path), PAUSE_NS_MAX);
+        targets.extend(longest_and_missed("publisher", &Vec::from_iter(publisher), PUBLISHER_NS_MAX));
         targets
     }
+}
+
+/// The targets of the longest case, and of every other one that exceeds `limit_ns`.
+fn longest_and_missed(agents: &str, cases: &[(&str, u64)], limit_ns: u64) -> Vec<Target> {
+    let longest = cases.iter().max_by_key(|(_, ns)| *ns);
+    let shown = cases.iter().filter(|case| case.1 > limit_ns || Some(*case) == longest);
+    let target = |(case, ns): &(&str, u64)| {
+        Target::at_most(&format!("{case}: {agents}, ms"), *ns as f64 / 1e6, limit_ns as f64 / 1e6)
+    };
+    shown.map(target).collect()
 }
 
 impl fmt::Display for PausesReport {
@@ -245,7 +254,7 @@ mod tests {
             (pause.order_entry_longest_ns, pause.publisher_longest_ns) = (0, 0);
         }
         assert_eq!(report.verdict(), Verdict::Ok);
-        report.cluster[0].publisher_longest_ns = PAUSE_NS_MAX + 1;
+        report.cluster[0].publisher_longest_ns = PUBLISHER_NS_MAX + 1;
         assert_eq!(report.verdict(), Verdict::TargetMissed);
         report.cluster.clear();
         report.pauses.iter_mut().find(|pause| pause.item.is_none()).unwrap().longest_ns += 1;
@@ -266,8 +275,10 @@ mod tests {
             let section = if case.item.is_some() { atomic } else { bounded };
             assert!(section.contains(&format!("\n| {} |", case.name)), "docs/reference/pauses.md: {}", case.name);
         }
-        for case in cluster::CASES {
-            assert!(page.contains(&format!("\n| {} |", case.name)), "docs/reference/pauses.md: {}", case.name);
+        let (_, others) = page.split_once("\n## Other agents").unwrap();
+        let listing = cases::all().filter(|case| case.lists_drop_copy).map(|case| case.name);
+        for name in listing.chain(cluster::CASES.iter().map(|case| case.name)) {
+            assert!(others.contains(&format!("\n| {name} |")), "docs/reference/pauses.md: {name}");
         }
     }
 }

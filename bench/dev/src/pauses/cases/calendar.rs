@@ -73,7 +73,8 @@ pub const CASES: &[Case] = &[
     case("a new term", &[], |venue| venue.measure_items(venue.size.sessions, |venue| venue.begin_term(None))),
     case("all sessions log in at once", &["login"], |venue| reconnect(venue, Venue::log_in)),
     case("all sessions resume at once", &["resume"], |venue| reconnect(venue, resume)),
-    case("roll the day", &["day_roll", "OpenDay"], |venue| venue.measure_items(venue.size.instruments, roll)),
+    case("roll the day", &["day_roll", "OpenDay"], |venue| venue.measure_items(venue.size.instruments, roll))
+        .listing_drop_copy(),
     case("list an instrument directly after a roll", &[], |venue| {
         roll(venue)?;
         venue.measure_during_slices(|venue| list_unfunded(venue).map(drop))
@@ -98,7 +99,8 @@ pub const CASES: &[Case] = &[
         venue.measure_items(venue.size.instruments + venue.size.contracts(), roll)?;
         ensure!(expired_contracts(venue).is_empty(), "not all were deleted");
         Ok(())
-    }),
+    })
+    .listing_drop_copy(),
     case("settle a contract without positions", &[], |venue| settle(venue, 0)),
     case("open the day, with GTC orders", &["day_open", "ReopenDay"], |venue| {
         venue.admin(r#""close_day""#)?;

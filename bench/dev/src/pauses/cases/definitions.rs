@@ -26,7 +26,8 @@ pub const CASES: &[Case] = &[
             r#"{"define_session": {"id": 1, "self_trade_group": 7}}"#,
             r#"{"define_session": {"id": 1, "self_trade_group": 0}}"#,
         ])
-    }),
+    })
+    .listing_drop_copy(),
     case("list a pair with two new assets", &["define_instrument", "DefineInstrument"], |venue| {
         let pair = json!({"symbol": "NEW", "base_currency": "NEW", "quote_currency": "EUR", "funded": true});
         venue.measure(|venue| venue.admin(json!({"define_instrument": pair})))

@@ -5,7 +5,7 @@ use super::quiet::Samples;
 use super::venue::{MAKER_ORDERS, STALL, STEADY_ORDERS_PER_S, Scene, Venue, bid, cancelled_bid};
 use anyhow::{Context, Result};
 use lockstep_client::Login;
-use lockstep_record::ouch::{display, post_only, side, tif};
+use lockstep_record::ouch::{display, post_only, price_type, self_trade, side, tif};
 use lockstep_runtime::counters::CounterId;
 use lockstep_wire::ouch::OptionTag;
 use std::time::Duration;
@@ -47,13 +47,17 @@ const fn case(name: &'static str, unit: &'static str, bound: Bound, run: fn(&Ven
 pub const CASES: &[Case] = &[
     case("none", "", Bound::None, |venue| venue.measure(Scene::Idle, idle)),
     case("a flood from 200 sessions", "orders", Bound::Matched, |venue| flood(venue, Scene::Idle)),
-    case("the same, all behind a gateway", "orders", Bound::Matched, |venue| flood(venue, Scene::Gateway)),
-    case(FOK_CONTROL, "orders", Bound::None, |venue| fill_or_kill(venue, &plain_bids(venue), 110, b'D')),
+    case("the flood and the quiet client behind a gateway", "orders", Bound::Matched, |venue| {
+        flood(venue, Scene::Gateway)
+    }),
+    case(FOK_CONTROL, "orders", Bound::None, |venue| {
+        fill_or_kill(venue, &plain_bids(venue), 110, self_trade::DECREMENT)
+    }),
     case("FOK orders against 10 icebergs", "orders", Bound::Control(FOK_CONTROL), |venue| {
-        fill_or_kill(venue, &icebergs(venue)?, 110, b'D')
+        fill_or_kill(venue, &icebergs(venue)?, 110, self_trade::DECREMENT)
     }),
     case("FOK orders against 1,000 pegged bids", "orders", Bound::Control(FOK_CONTROL), |venue| {
-        fill_or_kill(venue, &pegged_bids(venue)?, 2, b'O')
+        fill_or_kill(venue, &pegged_bids(venue)?, 2, self_trade::CANCEL_OLDEST)
     }),
     case("200 post-only quotes in flight", "quotes", Bound::None, quotes),
     case("20,000 requests/s", "", Bound::None, |venue| venue.measure(Scene::Steady, idle)),
@@ -145,7 +149,7 @@ fn pegged_bids(venue: &Venue) -> Result<Vec<Order>> {
     let pegged = |offset: u32| {
         let mut bid = Order::bid(venue.market.symbol, 1, venue.market.price);
         bid.fields.display = display::HIDDEN;
-        bid.options.push(OptionTag::PRICE_TYPE, b'R')?.push(OptionTag::PEG_OFFSET, offset)?;
+        bid.options.push(OptionTag::PRICE_TYPE, price_type::PRIMARY_PEG)?.push(OptionTag::PEG_OFFSET, offset)?;
         Ok(bid)
     };
     (1..=1_000).map(pegged).collect()

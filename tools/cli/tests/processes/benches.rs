@@ -65,11 +65,12 @@ fn catch_up_bench_runs() {
     assert_eq!(report["verdict"] == "invalid", round["covers_load"] == false, "{report}");
 }
 
-/// The slow disk needs root, and a client that never reads takes seconds to fill its socket. The nightly task runs them.
+/// The slow disk needs root, and a client that never reads takes seconds to fill its socket. The nightly task runs
+/// them.
 #[test]
 #[ignore = "starts full-size nodes; `cargo xtask ci demos` runs it with the release binary"]
 fn neighbours_bench_runs() {
-    let cases = ["flood", "gateway", "pegged", "GLIMPSE", "replays"];
+    let cases = ["from 200", "gateway", "pegged", "GLIMPSE", "replays"];
     let report =
         dev_bench(&[&["neighbours", "--shrink", "20", "--rounds", "1", "--duration", "100ms"][..], &cases].concat());
     let rows = report["rows"].as_array().expect("rows");

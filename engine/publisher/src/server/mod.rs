@@ -1,8 +1,8 @@
 //! The agent `feed_server`: ITCH, GLIMPSE, reference data and drop copy over SoupBinTCP, and MoldUDP64 retransmission.
 //!
-//! [`FeedServerAgent`] owns the sockets. `FeedServer` is the logic of the TCP services: it has no clock, socket or file.
-//! A subscriber is a cursor into the store, so nothing is queued for it beyond its send buffer. The server must never
-//! skip a message, make a stale feed look alive, or let one connection delay the publisher or another connection.
+//! [`FeedServerAgent`] owns the sockets. `FeedServer` is the logic of the TCP services: it has no clock, socket or
+//! file. A subscriber is a cursor into the store, so nothing is queued for it beyond its send buffer. The server must
+//! never skip a message, make a stale feed look alive, or let one connection delay the publisher or another connection.
 //! The services are described in docs/reference/market-data.md, and the reasons in decision 0089.
 
 mod admission;

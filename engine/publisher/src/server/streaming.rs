@@ -123,8 +123,8 @@ impl<S: Storage> FeedServer<S> {
     }
 }
 
-/// Sends up to a chunk from the subscriber's cursor on, and End of Session after the last message. The send buffer must have space for
-/// a chunk. Returns the number of reads that sent something.
+/// Sends up to a chunk from the subscriber's cursor on, and End of Session after the last message. The send buffer must
+/// have space for a chunk. Returns the number of reads that sent something.
 fn send_chunk<S: Storage>(
     store: &mut LiveReader<S>,
     standby: &mut StandbyProgress,

@@ -60,7 +60,8 @@ impl Start {
 
 impl<S: Storage> FeedStore<S> {
     /// Loads a snapshot of `journal`, cuts the store back to it, and opens the store for reading. It blocks on the
-    /// disk; after a reboot it reads all files of that snapshot's day. Any earlier writer or queue must have been dropped.
+    /// disk; after a reboot it reads all files of that snapshot's day. Any earlier writer or queue must have been
+    /// dropped.
     pub fn resume(&self, journal: &S, meta: &JournalMeta, capacity: Capacity) -> Result<Resumed<S>, StoreError> {
         self.link.close_writer();
         self.shared.publish(None);

@@ -13,7 +13,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// While messages keep coming, the worker writes them at this interval. That saves the publisher a system call for each.
+/// While messages keep coming, the worker writes them at this interval. That saves the publisher a system call for
+/// each.
 const WRITE_INTERVAL: Duration = Duration::from_millis(10);
 /// Most queries between two writes.
 const QUERIES_MAX: usize = 16;

@@ -117,8 +117,8 @@ impl<S: Storage> DayReaders<S> {
         self.close_all();
     }
 
-    /// Copies whole packets from number `from` on into `out`. Returns (bytes, packets), or (0, 0) if they cannot be read
-    /// now.
+    /// Copies whole packets from number `from` on into `out`. Returns (bytes, packets), or (0, 0) if they cannot be
+    /// read now.
     pub fn read(&mut self, session: SessionId, from: u64, out: &mut [u8]) -> Result<(usize, u64), Fatal> {
         if self.progress.day() != self.expected_day || out.len() < STREAM_PACKET_LENGTH_MAX {
             return Ok((0, 0));

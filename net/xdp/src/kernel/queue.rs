@@ -30,8 +30,8 @@ use rustix::net::xdp::{
 };
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType};
 
-/// Memory for one frame: a frame of 1,500 bytes, its Ethernet header, its time of arrival, and the 256 bytes that the kernel keeps free
-/// before it.
+/// Memory for one frame: a frame of 1,500 bytes, its Ethernet header, its time of arrival, and the 256 bytes that the
+/// kernel keeps free before it.
 pub(crate) const FRAME_BYTES: usize = 2_048;
 /// Longest frame that is sent.
 pub(crate) const SEND_BYTES_MAX: usize = 1_514;

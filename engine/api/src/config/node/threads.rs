@@ -126,8 +126,8 @@ pub(crate) fn add_defaults(threads: &mut Vec<ThreadConfig>, optional: &[AgentNam
     }
 }
 
-/// The stream store leaves a thread that it shares, because files of earlier releases put it on the order path. The feed
-/// needs the snapshot agent for GLIMPSE.
+/// The stream store leaves a thread that it shares, because files of earlier releases put it on the order path. The
+/// feed needs the snapshot agent for GLIMPSE.
 pub(crate) fn running(configured: &[ThreadConfig], has_feed: bool) -> Vec<ThreadConfig> {
     let mut threads = configured.to_vec();
     for thread in threads.iter_mut().filter(|thread| thread.agents.len() > 1) {

@@ -179,6 +179,10 @@ pub fn cluster_with_client(
     let mut cluster = Cluster::create(binary, path, nodes, plan, timeouts).expect("nodes");
     let gateway = GatewayDir::for_cluster(&path.join("gateway"), &cluster, LONG_GRACE);
     let gateway = gateway.expect("its files");
+    // The client sends no heartbeats, and on a busy host an election can take longer than the default idle time.
+    let text = std::fs::read_to_string(gateway.config()).expect("its configuration");
+    let text = text.replacen("[network]\n", "[network]\npeer_timeout = \"1h\"\n", 1);
+    std::fs::write(gateway.config(), text).expect("its configuration");
     let process = gateway.start(binary).expect("the gateway listens");
     (0..nodes).for_each(|at| cluster.start(at).expect("a node listens"));
     gateway.await_leader().expect("a leader");

@@ -53,7 +53,12 @@ impl RateLimiter {
 
 #[cold]
 pub(crate) fn charge_execution(connection: &mut Connection, now_ns: u64) {
-    connection.paid_until_ns = connection.paid_until_ns.max(now_ns) + EXECUTION_NS;
+    charge(connection, EXECUTION_NS, now_ns);
+}
+
+#[inline]
+fn charge(connection: &mut Connection, cost_ns: u64, now_ns: u64) {
+    connection.paid_until_ns = connection.paid_until_ns.max(now_ns) + cost_ns;
 }
 
 impl<S: StreamSource> OrderEntry<S> {
@@ -64,7 +69,7 @@ impl<S: StreamSource> OrderEntry<S> {
         let slot = self.sessions.get(scan.session.0 as usize).and_then(|entry| entry.slot);
         if let Some(connection) = slot.and_then(|slot| self.connections[slot as usize].as_mut()) {
             connection.window.count_scan(scan.visits);
-            connection.paid_until_ns = connection.paid_until_ns.max(self.now_ns) + u64::from(scan.visits) * VISIT_NS;
+            charge(connection, u64::from(scan.visits) * VISIT_NS, self.now_ns);
         }
     }
 

@@ -10,6 +10,7 @@
 use crate::{Connection, OrderEntry, Out, StreamSource};
 use lockstep_net::ConnectionId;
 use lockstep_pipeline::status::batch_times::TimedBatch;
+use lockstep_record::RECORD_LENGTH_MAX;
 use lockstep_runtime::ring::Producer;
 use std::collections::VecDeque;
 
@@ -19,22 +20,29 @@ pub(crate) const QUIET_REQUESTS: u32 = 16;
 pub(crate) const TURN_REQUESTS: u32 = 64;
 /// The ingress ring's space for one turn of long requests.
 const TURN_BYTES: u64 = 16 << 10;
+// A record fits in that space even at the end of the ring, so a quiet connection's frame is always written.
+const _: () = assert!(TURN_BYTES > 3 * RECORD_LENGTH_MAX as u64);
 /// The limit if commits are quick: a few milliseconds of matching.
 pub(crate) const LIMIT_MIN: u64 = 4_096;
-/// If commits are slow, the limit is the number of requests that the fastest engine could match during one commit.
-const REQUEST_NS_MIN: u64 = 500;
+/// Shorter times say more about the scheduling of threads than about the venue.
+const RESOLUTION_NS: u64 = 1_000_000;
 /// With at most this many unanswered requests, a commit's duration does not include a wait for earlier ones.
 const SHORT_QUEUE_REQUESTS: u64 = 512;
 /// If commits have seemed too slow for the limit during this many round trips, the queue is emptied to measure one.
 const ROUND_TRIPS_PER_PROBE: u64 = 16;
 
-/// The venue's limit, which follows the duration of a commit.
+/// The venue's limit: a little more than twice the requests that the venue answers during one commit. That keeps the
+/// engine busy while requests are being replicated, and lets the rate rise if it can. TCP's BBR sizes its window so.
 ///
 /// A commit also takes long if it waits behind others, and a higher limit would then only lengthen the queue. So any
-/// quick commit lowers the limit, but only a *probe* raises it: a request that found a short queue.
+/// quick commit lowers `commit_ns`, but only a *probe* raises it: a request that found a short queue.
 #[derive(Debug)]
 struct Limit {
     requests: u64,
+    commit_ns: u64,
+    /// When the current measurement of the rate began, and the first frame that was unanswered then.
+    measured_ns: u64,
+    measured_frame: u64,
     /// The probe's frame in the ingress ring, until it is answered.
     probe: Option<u64>,
     /// The last frame at which the limit was known to be high enough.
@@ -42,14 +50,26 @@ struct Limit {
 }
 
 impl Limit {
+    const NEW: Self =
+        Self { requests: LIMIT_MIN, commit_ns: 0, measured_ns: 0, measured_frame: 0, probe: None, confirmed: 0 };
+
     fn handle_answered(&mut self, batch: &TimedBatch) {
         let frames = &batch.ingress_frames;
-        let needed = (batch.committed_ns.saturating_sub(batch.sequenced_ns) / REQUEST_NS_MIN).max(LIMIT_MIN);
+        let commit_ns = batch.committed_ns.saturating_sub(batch.sequenced_ns);
+        let covered_ns = 2 * self.commit_ns + RESOLUTION_NS;
         let is_probe = self.probe.take_if(|probe| *probe < frames.end).is_some_and(|probe| frames.contains(&probe));
-        // The host may have paused during the probe, so one probe at most doubles the limit.
-        self.requests = needed.min(if is_probe { 2 * self.requests } else { self.requests });
-        if needed <= self.requests + self.requests / 4 {
+        // The host may have paused during the probe, so one probe is believed only in part.
+        self.commit_ns = commit_ns.min(if is_probe { covered_ns } else { self.commit_ns });
+        if commit_ns <= covered_ns {
             self.confirmed = self.confirmed.max(frames.end);
+        }
+        let elapsed_ns = batch.applied_ns.saturating_sub(self.measured_ns);
+        if elapsed_ns >= self.commit_ns.max(RESOLUTION_NS) {
+            let per_commit = frames.end.saturating_sub(self.measured_frame) * self.commit_ns / elapsed_ns;
+            // The limit falls slowly, because a probe or a pause of the host lowers the rate for a moment.
+            let lowest = (self.requests - self.requests / 8).max(LIMIT_MIN);
+            self.requests = (2 * per_commit + LIMIT_MIN / 2).max(lowest);
+            (self.measured_ns, self.measured_frame) = (batch.applied_ns, frames.end);
         }
     }
 
@@ -70,7 +90,7 @@ pub(crate) struct Turns {
 impl Turns {
     pub fn new(slots: usize) -> Self {
         Self {
-            limit: Limit { requests: LIMIT_MIN, probe: None, confirmed: 0 },
+            limit: Limit::NEW,
             waiting: VecDeque::with_capacity(2 * slots),
             uncounted: VecDeque::with_capacity(QUIET_REQUESTS as usize * slots),
         }
@@ -117,7 +137,8 @@ impl Turns {
         while self.uncounted.front().is_some_and(|frame| *frame < answered) {
             self.uncounted.pop_front();
         }
-        let counted = (next_frame - answered).saturating_sub(self.uncounted.len() as u64);
+        debug_assert!(self.uncounted.back().is_none_or(|frame| *frame < next_frame), "an admitted frame is written");
+        let counted = next_frame - answered - self.uncounted.len() as u64;
         let limit = &mut self.limit;
         if counted <= SHORT_QUEUE_REQUESTS {
             limit.probe.get_or_insert(next_frame);

@@ -226,6 +226,18 @@ fn the_limit_follows_the_duration_of_a_commit() {
     assert!(venue.last().longest_wait <= 5_000, "{}", venue.last().longest_wait);
 }
 
+/// Regression: the limit was sized for the fastest engine. With voters 20 ms apart, a quiet request waited behind
+/// 40,000 others, however few the venue could match in that time.
+#[test]
+fn with_distant_voters_a_quiet_session_waits_for_little_more_than_two_commits() {
+    let mut venue = Venue::new(flood_and(200, Client::Closed(1)), DISTANT);
+    venue.run_ms(2_000);
+    assert!(venue.run_ms(500) >= 99);
+    let per_commit = MATCHED_PER_CYCLE * (DISTANT.as_micros() / CYCLE.as_micros()) as u64;
+    let wait = venue.last().longest_wait;
+    assert!((per_commit..=2 * per_commit + LIMIT_MIN).contains(&wait), "{wait}");
+}
+
 /// Each commit is slow because it waits for earlier ones. A higher limit would make it slower still.
 #[test]
 fn a_queue_in_front_of_slow_followers_does_not_raise_the_limit() {

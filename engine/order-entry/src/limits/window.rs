@@ -6,7 +6,7 @@
 //! not. Nothing is rejected.
 //!
 //! A post-only order cannot execute, so it weighs nothing. An order with a minimum quantity first scans the book, and
-//! that cost does not depend on its quantity. It weighs the most, until the connection's scans have proved short.
+//! that cost does not depend on its quantity. It fills much of the window, until the connection's scans prove short.
 
 use crate::{OrderEntry, Out, StreamSource};
 use lockstep_net::ConnectionId;
@@ -20,10 +20,15 @@ const LIMIT_MAX: u64 = 32 * WEIGHT_MAX as u64;
 /// Executions per round trip that count as ordinary trading: about 2 ms of the engine's time.
 const EXECUTIONS_FREE: u64 = 4_096;
 
-/// The least that an order with a minimum quantity weighs. The largest window then holds 512 of them.
-const SCAN_WEIGHT_MIN: u32 = WEIGHT_MAX / 16;
-/// After this time without such an order, the book may be another, and their weight is the highest again.
-const SCAN_WEIGHT_NS_MAX: u64 = 100_000_000;
+/// How many orders with a minimum quantity fit in the window. The most is enough for 25,000 a second if a commit takes
+/// 20 ms.
+const SCANS_MIN: u32 = 2;
+const SCANS_MAX: u32 = 512;
+/// After [`SCANS_IDLE_NS`] without such an order, the book may be another, and at most this many fit.
+const SCANS_AFTER_IDLE: u32 = 8;
+const SCANS_IDLE_NS: u64 = 100_000_000;
+/// Orders that scans may visit in vain per round trip: less than 1 ms of the engine's time.
+const VISITS_FREE: u64 = 4_096;
 
 /// The unanswered requests of one connection. They are released in two groups, so `in_flight` may include answered
 /// ones.
@@ -39,10 +44,11 @@ pub(crate) struct Window {
     /// The number of requests in `in_flight`, and in `older`.
     requests: u32,
     older_requests: u32,
-    /// The connection's executions as an aggressor since the last release, and the orders that its scans have visited.
+    /// Since the last release: the connection's executions as an aggressor, and its scans' visits in vain.
     executions: u64,
-    /// The weight of an order with a minimum quantity, and when it was last used (monotonic ns).
-    scan_weight: u32,
+    visits: u64,
+    /// How many orders with a minimum quantity fit in the window, and when the last was weighed (monotonic ns).
+    scans: u32,
     scanned_ns: u64,
 }
 
@@ -56,7 +62,8 @@ impl Window {
         requests: 0,
         older_requests: 0,
         executions: 0,
-        scan_weight: WEIGHT_MAX,
+        visits: 0,
+        scans: SCANS_MIN,
         scanned_ns: 0,
     };
 
@@ -92,10 +99,10 @@ impl Window {
         if !scans {
             return weight;
         }
-        if now_ns - std::mem::replace(&mut self.scanned_ns, now_ns) > SCAN_WEIGHT_NS_MAX {
-            self.scan_weight = WEIGHT_MAX;
+        if now_ns - std::mem::replace(&mut self.scanned_ns, now_ns) > SCANS_IDLE_NS {
+            self.scans = self.scans.min(SCANS_AFTER_IDLE);
         }
-        weight.max(self.scan_weight)
+        weight.max(self.limit as u32 / self.scans)
     }
 
     #[inline]
@@ -120,7 +127,7 @@ impl Window {
 
     /// Counts the orders that a scan has visited in vain.
     pub fn count_scan(&mut self, visits: u32) {
-        self.executions += u64::from(visits);
+        self.visits += u64::from(visits);
     }
 
     /// Releases requests before the frame `answered`.
@@ -131,9 +138,11 @@ impl Window {
         }
         if self.executions > EXECUTIONS_FREE {
             self.limit = (self.in_flight * EXECUTIONS_FREE / self.executions).max(LIMIT_MIN);
-            self.scan_weight = WEIGHT_MAX;
         }
-        self.executions = 0;
+        if self.visits > VISITS_FREE {
+            self.scans = SCANS_MIN;
+        }
+        (self.executions, self.visits) = (0, 0);
         (self.in_flight, self.requests) = if answered < self.end {
             (self.in_flight - self.older, self.requests - self.older_requests)
         } else {
@@ -146,10 +155,13 @@ impl Window {
     fn reopen(&mut self, full_ns: u64, now_ns: u64) {
         if 2 * self.executions <= EXECUTIONS_FREE {
             self.limit = (2 * self.limit).min(LIMIT_MAX);
-            if self.scanned_ns >= full_ns {
-                self.scan_weight = (self.scan_weight / 2).max(SCAN_WEIGHT_MIN);
-                self.scanned_ns = now_ns;
-            }
+        }
+        if 4 * self.visits <= VISITS_FREE {
+            self.scans = (4 * self.scans).min(SCANS_MAX);
+        }
+        // Waiting for a slow commit is not being idle.
+        if self.scanned_ns >= full_ns {
+            self.scanned_ns = now_ns;
         }
     }
 }
@@ -258,13 +270,14 @@ mod tests {
             window.count_scan(orders as u32 * visits);
             // The commit takes longer than the weight is remembered.
             let full_ns = now_ns;
-            now_ns += 2 * SCAN_WEIGHT_NS_MAX;
+            now_ns += 2 * SCANS_IDLE_NS;
             window.reopen(full_ns, now_ns);
             orders
         };
         assert_eq!([(0, 0); 6].map(&mut round_trip), [2, 8, 32, 128, 512, 512], "a broker's orders");
         let attack = [(101, 1_000), (0, 1_000), (0, 1_000), (0, 1_000)];
-        assert_eq!(attack.map(&mut round_trip), [32, 4, 4, 4]);
+        assert_eq!(attack.map(&mut round_trip), [8, 2, 2, 2]);
+        assert_eq!([(0, 0); 5].map(&mut round_trip), [2, 8, 32, 128, 512], "the book has changed");
     }
 
     /// As `bench order --in-flight 256`: the connection always has unanswered orders.

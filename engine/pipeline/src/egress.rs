@@ -58,7 +58,7 @@ pub fn read_message(payload: &[u8]) -> Option<Message<'_>> {
     })
 }
 
-/// An order of `session` has missed its minimum quantity, after its scan had visited so many orders or price levels.
+/// An order of `session` has visited so many orders or price levels in vain, in search of its minimum quantity.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Scan {
     pub session: SessionId,

@@ -218,7 +218,7 @@ impl EventSink for EgressSink {
         self.push_frame(TAG_CONTROL, &egress::write_control(control));
     }
 
-    fn missed_minimum(&mut self, session: SessionId, visits: u32) {
+    fn scanned_in_vain(&mut self, session: SessionId, visits: u32) {
         if visits > SCAN_VISITS_FREE {
             self.steps += u64::from(visits);
             self.push_frame(TAG_SCAN, &egress::write_scan(Scan { session, visits }));
@@ -269,8 +269,8 @@ impl EventSink for YieldingSink<'_> {
         self.sink.cancel_pending();
     }
 
-    fn missed_minimum(&mut self, session: SessionId, visits: u32) {
-        self.sink.missed_minimum(session, visits);
+    fn scanned_in_vain(&mut self, session: SessionId, visits: u32) {
+        self.sink.scanned_in_vain(session, visits);
         if visits > SCAN_VISITS_FREE {
             self.report_and_yield();
         }

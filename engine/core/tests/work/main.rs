@@ -546,3 +546,31 @@ fn an_indication_passes_crossed_levels_a_leaf_at_a_time() {
     assert_eq!(lines[1], "-: 1 would trade 1600 @1000000, 0 N over");
     assert!(steps < 3_200 / 16 + 100, "{steps} steps");
 }
+
+/// Regression: an order that one reserve filled had first visited all price levels, and nothing was charged for that.
+#[test]
+fn a_scan_reports_the_visits_that_lead_to_no_execution() {
+    struct Visits(u32);
+    impl event::EventSink for Visits {
+        fn deliver(&mut self, _: &event::Delivery, _: event::Event<'_>) {}
+        fn control(&mut self, _: &event::Control) {}
+        fn scanned_in_vain(&mut self, session: SessionId, visits: u32) {
+            assert_eq!(session, SessionId(2));
+            self.0 += visits;
+        }
+    }
+    let _exclusive = run_exclusively();
+    // The levels display 599, and a reserve at the best price has 500 more. A scan that misses visits each order again
+    // to find that no reserve is left.
+    for (minimum, expected) in [(599, 0), (600, 100), (1_100, 301)] {
+        let mut venue = Venue::new(b'F');
+        venue.rest(1, |venue, _| venue.order(1, b'S', 1_000, 10_000).option(PartTag::MAX_FLOOR, 500_u32.to_le_bytes()));
+        venue.rest(99, |venue, at| venue.order(1, b'S', 1, 10_100 + 100 * i64::from(at)));
+        let mut records = Records::default();
+        fill_or_kill(venue.order(2, b'B', minimum, 1_000_000), minimum).write(&mut records);
+        let batch = venue.driver.batch(BatchKind::Commands, records.count);
+        let mut visits = Visits(0);
+        records.with(|bytes| venue.driver.machine.apply_with_prefetch(&batch, bytes, &[], &mut visits)).unwrap();
+        assert_eq!(visits.0, expected, "{minimum}");
+    }
+}

@@ -106,5 +106,5 @@ impl EventSink for SnapshotSink {
 
     fn cancel_pending(&mut self) {}
 
-    fn missed_minimum(&mut self, _: SessionId, _: u32) {}
+    fn scanned_in_vain(&mut self, _: SessionId, _: u32) {}
 }

@@ -528,10 +528,10 @@ pub trait EventSink {
     /// Called when a cancel has taken effect, but some of its Canceled events may follow after its record.
     #[inline(always)]
     fn cancel_pending(&mut self) {}
-    /// Called when an order of `session` has missed its minimum quantity. Finding that out has taken `visits` to orders
-    /// or price levels, of which no event shows anything.
+    /// Called when an order of `session` has searched for its minimum quantity with `visits` to orders or price levels
+    /// that led to no execution, so that no event shows them.
     #[inline(always)]
-    fn missed_minimum(&mut self, session: SessionId, visits: u32) {
+    fn scanned_in_vain(&mut self, session: SessionId, visits: u32) {
         let _ = (session, visits);
     }
 }
@@ -582,8 +582,8 @@ impl EventSink for &mut dyn EventSink {
         (**self).cancel_pending();
     }
 
-    fn missed_minimum(&mut self, session: SessionId, visits: u32) {
-        (**self).missed_minimum(session, visits);
+    fn scanned_in_vain(&mut self, session: SessionId, visits: u32) {
+        (**self).scanned_in_vain(session, visits);
     }
 }
 

@@ -160,12 +160,21 @@ impl StateMachine {
         detail: &Detail,
         sink: &mut impl EventSink,
     ) -> Option<Outcome> {
+        let session = owner_session(order.owner);
+        let mut level_visits = 0;
         let mut visits = 0;
-        let is_available = self.can_take_minimum(order, detail, &mut visits);
+        // Without self-trade prevention everything that rests may trade, so whole levels can be counted. Reserves are
+        // counted only if this is not enough.
+        let has_levels = order.self_trade == 0 && self.levels_reach_minimum(order, &mut level_visits);
+        let is_available = has_levels || self.orders_reach_minimum(order, detail, &mut visits);
         if is_available && self.fits_work_limit(order, detail, &mut visits) {
+            if !has_levels {
+                // One reserve may fill the order, so that it never reaches those levels.
+                sink.scanned_in_vain(session, level_visits);
+            }
             return None;
         }
-        sink.missed_minimum(owner_session(order.owner), visits);
+        sink.scanned_in_vain(session, level_visits + visits);
         Some(Outcome { limited: is_available, ..Outcome::untraded(order) })
     }
 
@@ -179,14 +188,12 @@ impl StateMachine {
             || self.scan_reaches_minimum(order, detail, work_max, Purpose::Work, visits)
     }
 
-    /// Returns whether an order could trade its minimum quantity now, if there were no work limit.
-    fn can_take_minimum(&self, order: &Aggressor, detail: &Detail, visits: &mut u32) -> bool {
-        // Without self-trade prevention everything that rests may trade, so whole levels can be counted. Reserves are
-        // counted only if this is not enough.
-        let enough = order.self_trade == 0 && self.levels_reach_minimum(order, visits);
+    /// Returns whether an order could trade its minimum quantity now, if there were no work limit, although the levels'
+    /// totals do not show it.
+    fn orders_reach_minimum(&self, order: &Aggressor, detail: &Detail, visits: &mut u32) -> bool {
         let counts_orders = order.self_trade != 0 || self.extensions.first_reserve(order.instrument) != NONE;
         let scan_limit = self.value_at(SCAN_LIMIT, order.instrument) as u32;
-        enough || (counts_orders && self.scan_reaches_minimum(order, detail, scan_limit, Purpose::Quantity, visits))
+        counts_orders && self.scan_reaches_minimum(order, detail, scan_limit, Purpose::Quantity, visits)
     }
 
     fn levels_reach_minimum(&self, order: &Aggressor, visits: &mut u32) -> bool {

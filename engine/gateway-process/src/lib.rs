@@ -34,6 +34,7 @@ use lockstep_xdp::HostDriver;
 use metrics::Metrics;
 use names::NodeNames;
 use std::net::SocketAddr;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -45,8 +46,8 @@ pub use turn::{Turn, TurnWatch};
 
 /// The interval between updates of the metrics and of the list of host names.
 const TICK_NS: u64 = 100_000_000;
-/// The longest sleep of a parked thread. The relay shortens it for its timers.
-const PARK_MAX: Duration = Duration::from_millis(50);
+/// The first and the longest sleep of a parked thread. The relay shortens it for its timers.
+const PARK_TIMEOUTS: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_millis(50);
 /// Descriptors besides the connections: listener, rings, metrics, logs, name lookups and the control socket.
 const FILES: u64 = 128;
 
@@ -145,7 +146,7 @@ impl Host {
             metrics,
             health,
             pulse: Arc::default(),
-            idler: Idler::new(config.thread.idle, parks.then(|| waker.clone()), PARK_MAX),
+            idler: Idler::new(config.thread.idle, parks.then(|| waker.clone()), PARK_TIMEOUTS),
             waker,
             next_tick_ns: 0,
             is_retired,

@@ -11,6 +11,7 @@ use lockstep_runtime::platform::SharedPlatform;
 use lockstep_runtime::process::affinity;
 use lockstep_runtime::process::capabilities::{self, Retain};
 use lockstep_runtime::pulse::Pulse;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,12 +31,7 @@ pub fn run_thread(
     if !config.agents.contains(&AgentName::OrderEntry) {
         capabilities::restrict(Retain::Nothing);
     }
-    let timeout_max = if config.agents.iter().all(|name| AgentName::FEED.contains(name)) {
-        Parker::FEED_TIMEOUT_MAX
-    } else {
-        Parker::TIMEOUT_MAX
-    };
-    let idler = Idler::new(config.idle, waker, timeout_max);
+    let idler = Idler::new(config.idle, waker, Parker::timeouts(&config.agents));
     if let Err(fatal) = run_stages(idler, agents, stop, platform, pulse) {
         stop.fail(fatal);
     }
@@ -119,7 +115,7 @@ struct Parker {
     is_announced: bool,
     /// The timeout of the next wait.
     timeout: Duration,
-    timeout_max: Duration,
+    timeouts: RangeInclusive<Duration>,
 }
 
 impl Parker {
@@ -129,9 +125,23 @@ impl Parker {
     const TIMEOUT_MAX: Duration = Duration::from_millis(5);
     /// No order waits for the feed's agents, and they limit a wait themselves for their short timers.
     const FEED_TIMEOUT_MAX: Duration = Duration::from_millis(50);
+    /// The stream store is woken whenever something waits for it. Otherwise it works in large steps, because each
+    /// wake-up may take the core from an agent of the order path.
+    const STREAM_TIMEOUT: Duration = Duration::from_millis(10);
 
-    fn new(waker: Waker, timeout_max: Duration) -> Self {
-        Self { wait: WaitSet::new(waker), is_announced: false, timeout: Self::TIMEOUT_MIN, timeout_max }
+    /// The first and the longest timeout of a thread with these agents.
+    fn timeouts(agents: &[AgentName]) -> RangeInclusive<Duration> {
+        if agents == [AgentName::Stream] {
+            Self::STREAM_TIMEOUT..=Self::STREAM_TIMEOUT
+        } else if agents.iter().all(|name| AgentName::FEED.contains(name)) {
+            Self::TIMEOUT_MIN..=Self::FEED_TIMEOUT_MAX
+        } else {
+            Self::TIMEOUT_MIN..=Self::TIMEOUT_MAX
+        }
+    }
+
+    fn new(waker: Waker, timeouts: RangeInclusive<Duration>) -> Self {
+        Self { wait: WaitSet::new(waker), is_announced: false, timeout: *timeouts.start(), timeouts }
     }
 
     #[inline]
@@ -139,7 +149,7 @@ impl Parker {
         if std::mem::take(&mut self.is_announced) {
             self.wait.cancel();
         }
-        self.timeout = Self::TIMEOUT_MIN;
+        self.timeout = *self.timeouts.start();
     }
 
     fn after_empty_cycle(&mut self, prepare: impl FnOnce(&mut WaitSet)) {
@@ -150,7 +160,7 @@ impl Parker {
         prepare(&mut self.wait);
         self.wait.wait();
         self.is_announced = false;
-        self.timeout = (self.timeout * 2).min(self.timeout_max);
+        self.timeout = (self.timeout * 2).min(*self.timeouts.end());
     }
 }
 
@@ -158,8 +168,8 @@ impl Idler {
     const BACKOFF_SPINS: u64 = 1_000;
     const BACKOFF_YIELDS: u64 = 1_100;
 
-    pub fn new(idle: Idle, waker: Option<Waker>, timeout_max: Duration) -> Self {
-        Self { idle, empty: 0, parker: waker.map(|waker| Parker::new(waker, timeout_max)) }
+    pub fn new(idle: Idle, waker: Option<Waker>, timeouts: RangeInclusive<Duration>) -> Self {
+        Self { idle, empty: 0, parker: waker.map(|waker| Parker::new(waker, timeouts)) }
     }
 
     /// `prepare` adds the thread's event sources to a wait.
@@ -240,7 +250,7 @@ mod tests {
         let (sender, parked) = std::sync::mpsc::channel();
         let agent = Box::new(Parked(sender));
         let mut stages = [Stage::new(AgentName::Snapshot, agent)];
-        let mut idler = Idler::new(Idle::Park, Waker::new().ok(), Parker::TIMEOUT_MAX);
+        let mut idler = Idler::new(Idle::Park, Waker::new().ok(), Parker::timeouts(&AgentName::ALL));
         let mut timeouts_ms = |cycles: u32, work| {
             (0..cycles).for_each(|_| idler.after(work, |it| prepare_wait(&mut stages, it)));
             Vec::from_iter(parked.try_iter().map(|timeout| timeout.as_millis()))
@@ -281,7 +291,7 @@ mod tests {
         // The stages that stop before the engine.
         (0..3).for_each(|stage| stop.set_finished(stage));
         let engine = crate::stage::prebuilt(LongBatch(Arc::clone(&pulse), Arc::clone(&stop)));
-        let idler = Idler::new(Idle::Yield, None, Parker::TIMEOUT_MAX);
+        let idler = Idler::new(Idle::Yield, None, Parker::timeouts(&AgentName::ALL));
         let agents = vec![(AgentName::Engine, engine)];
         run_stages(idler, agents, &stop, &ThisMachine::shared(), &pulse).unwrap();
     }

@@ -200,13 +200,23 @@ impl<S: StreamSource> OrderEntry<S> {
         if let Some(connection) = self.connection(id).filter(|c| c.session == chunk.session) {
             assert_eq!(connection.next_to_send, chunk.from, "nothing is sent while a chunk is read");
             connection.read_due_ns = if count == 0 { now_ns + RETRY_NS } else { 0 };
-            // If the chunk no longer fits, it is read again.
-            if count != 0 && out.send_all(id, &chunk.buffer[..length]) {
-                connection.next_to_send += count;
-                connection.soup.handle_sent(now_ns);
-                self.counters.replayed.add(length as u64);
+            if count != 0 {
+                self.send_stored(id, &chunk.buffer[..length], chunk.from + count, out);
             }
         }
         self.replay_buffers.chunks.push(chunk.buffer);
+    }
+
+    /// Sends packets that a worker has read, which end before the number `next`. If they no longer fit, they are read
+    /// again.
+    pub(super) fn send_stored(&mut self, id: ConnectionId, packets: &[u8], next: u64, out: &mut impl Out) {
+        let now_ns = self.now_ns;
+        if let Some(connection) = self.connection(id)
+            && out.send_all(id, packets)
+        {
+            connection.next_to_send = next;
+            connection.soup.handle_sent(now_ns);
+            self.counters.replayed.add(packets.len() as u64);
+        }
     }
 }

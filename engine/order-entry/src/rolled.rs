@@ -166,14 +166,7 @@ impl<S: StreamSource> OrderEntry<S> {
         if let Some(connection) = self.connection(id).filter(|c| c.session != SessionId::NONE) {
             connection.read_due_ns = 0;
             match length {
-                // If the chunk no longer fits, it is read again.
-                Ok(length) => {
-                    if out.send_all(id, &buffer[..length]) {
-                        connection.next_to_send = next.number;
-                        connection.soup.handle_sent(now_ns);
-                        self.counters.replayed.add(length as u64);
-                    }
-                }
+                Ok(length) => self.send_stored(id, &buffer[..length], next.number, out),
                 Err(Unavailable::Unreadable) => connection.read_due_ns = now_ns + RETRY_NS,
                 Err(Unavailable::Trimmed(first)) => {
                     send_first_available(id, &next.session_name, first, out);

@@ -44,7 +44,7 @@ pub const CASES: &[Case] = &[
     case("an uncrossing that cancels a deep book at its notional limit", &[], uncross_at_notional_limit)
         .starting(Start::NoDeepBook)
         .atomic("order"),
-    case("a step of a price band through dust", &[], step_through_dust).starting(Start::NoDeepBook),
+    case("a step of a price band through dust", &[], step_through_dust).starting(Start::NoDeepBook).atomic("order"),
     case("list in the locate of a contract that every firm held", &[], list_in_freed_locate)
         .starting(Start::NoDeepBook)
         .atomic("firm"),
@@ -83,7 +83,7 @@ fn step_through_dust(venue: &mut Venue) -> Result<()> {
     set_reference_price(venue, "100000")?;
     let bid = |level| Order { price: Order::bid(level).price + REFERENCE_PRICE / 25, ..Order::bid(level) };
     venue.enter(venue.size.deep, bid)?;
-    venue.measure(|venue| venue.wait(Duration::from_secs(8)))?;
+    venue.measure_items(venue.size.deep, |venue| venue.wait(Duration::from_secs(8)))?;
     let collars = venue.machine().collars(InstrumentId(DEEP)).context("no collar")?;
     ensure!(collars.reference_price == Some(Price(REFERENCE_PRICE)), "the band has moved");
     define_instruments(venue, DEEP..=DEEP)

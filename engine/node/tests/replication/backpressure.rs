@@ -6,6 +6,7 @@ use crate::support::harness::Cluster;
 use lockstep_api::config::{AgentName, Config};
 use lockstep_runtime::counters::CounterId;
 use lockstep_wire::ouch::{AppendageBuffer, OptionTag, Outbound};
+use std::time::Duration;
 
 const SHORT_RING: u64 = 1 << 20;
 
@@ -121,7 +122,12 @@ fn long_scans_slow_their_connection_and_short_ones_do_not() {
         for number in resting + 1..=resting + FOK_ORDERS {
             attacker.order_where(number, b'B', &fok, |order| order.time_in_force = b'3');
         }
-        venue.run("the responses", |_| attacker.poll().len() > (resting + FOK_ORDERS) as usize);
+        // With a round trip of several milliseconds, the window alone would keep the scans below their allowance.
+        let is_answered = (0..20_000).any(|_| {
+            venue.step_by(Duration::from_micros(100));
+            attacker.poll().len() > (resting + FOK_ORDERS) as usize
+        });
+        assert!(is_answered, "{resting} resting orders");
         let counter = |id| venue.nodes[0].counter(id);
         assert_eq!(counter(CounterId::OpenOrders), u64::from(resting));
         assert_eq!(counter(CounterId::ConnectionsThrottled) > 0, is_long, "{resting} resting orders");

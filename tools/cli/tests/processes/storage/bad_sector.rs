@@ -107,8 +107,8 @@ fn an_unreadable_sector_is_reported_and_repaired() {
     crate::venue::format(&disk.wrapper, directory).expect("format");
     let venue = directory.start(&disk.wrapper).expect("listens");
     fill(&mut Raw::logged_in(venue.address, directory, 1, 1), 1);
-    wait_until("the backup", || directory.path.join("archive/0000000000000000.segment.lz4").exists());
-    assert!(fixture.counter(CounterId::BackupSequence) > 0);
+    wait_until("the archive", || directory.path.join("archive/0000000000000000.segment.lz4").exists());
+    wait_until("the backup", || fixture.counter(CounterId::BackupSequence) > 0);
     venue.kill().expect("an exit");
 
     let segment = File::open(disk.outside(&directory.journal().join("0000000000000000.segment"))).expect("a segment");

@@ -121,7 +121,7 @@ impl<S: StreamSource> OrderEntry<S> {
             self.slow_down(id, out);
             return Some(false);
         }
-        let weight = connection.window.weight(&message, now_ns);
+        let weight = connection.window.weight(&message, self.turns.commit_ns(), now_ns);
         let frame = self.ingress.frames();
         if !connection.window.admits(weight) {
             connection.stalled_since_ns.get_or_insert(self.polled_ns);

@@ -100,6 +100,12 @@ impl Turns {
         self.waiting.len()
     }
 
+    /// The estimated time of a commit that waits behind no other.
+    #[inline(always)]
+    pub fn commit_ns(&self) -> u64 {
+        self.limit.commit_ns
+    }
+
     /// Decides whether the connection may write the next frame of the ingress ring. The frames before `answered` are
     /// answered.
     #[inline(always)]

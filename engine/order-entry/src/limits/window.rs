@@ -20,11 +20,12 @@ const LIMIT_MAX: u64 = 32 * WEIGHT_MAX as u64;
 /// Executions per round trip that count as ordinary trading: about 2 ms of the engine's time.
 const EXECUTIONS_FREE: u64 = 4_096;
 
-/// How many orders with a minimum quantity fit in the window. The most is enough for 25,000 a second if a commit takes
-/// 20 ms.
+/// How many orders with a minimum quantity fit in the window for each millisecond that a commit takes. Where every
+/// request waits for a slow commit anyway, more scans can precede it before they double its wait.
 const SCANS_MIN: u32 = 2;
+/// No more fit in all. That is enough for 25,000 a second if a commit takes 20 ms.
 const SCANS_MAX: u32 = 512;
-/// After [`SCANS_IDLE_NS`] without such an order, the book may be another, and at most this many fit.
+/// After [`SCANS_IDLE_NS`] without such an order, the book may be another, and the number falls to this.
 const SCANS_AFTER_IDLE: u32 = 8;
 const SCANS_IDLE_NS: u64 = 100_000_000;
 /// Orders that scans may visit in vain per round trip: less than 1 ms of the engine's time.
@@ -47,7 +48,8 @@ pub(crate) struct Window {
     /// Since the last release: the connection's executions as an aggressor, and its scans' visits in vain.
     executions: u64,
     visits: u64,
-    /// How many orders with a minimum quantity fit in the window, and when the last was weighed (monotonic ns).
+    /// How many orders with a minimum quantity fit in the window for each millisecond of a commit, and when the last
+    /// was weighed (monotonic ns).
     scans: u32,
     scanned_ns: u64,
 }
@@ -73,21 +75,22 @@ impl Window {
         self.requests
     }
 
-    /// The most executions that a request can have as an aggressor, or the equivalent of its scan.
+    /// The most executions that a request can have as an aggressor, or the equivalent of its scan. `commit_ns` is
+    /// the time that a commit takes.
     #[inline(always)]
-    pub fn weight(&mut self, request: &Inbound<'_>, now_ns: u64) -> u64 {
+    pub fn weight(&mut self, request: &Inbound<'_>, commit_ns: u64, now_ns: u64) -> u64 {
         let (quantity, options) = match request {
             Inbound::EnterOrder(order) => (order.quantity(), order.appendage()),
             Inbound::ReplaceOrder(order) => (order.quantity(), order.appendage()),
             _ => return 0,
         };
         let weight = quantity.min(WEIGHT_MAX);
-        if options.is_empty() { weight } else { self.weight_with(weight, options, now_ns) }.into()
+        if options.is_empty() { weight } else { self.weight_with(weight, options, commit_ns, now_ns) }.into()
     }
 
     /// The state machine rejects an order that repeats an option. It gives a replacement the original's PostOnly, but
     /// order entry does not know the original.
-    fn weight_with(&mut self, mut weight: u32, options: Appendage<'_>, now_ns: u64) -> u32 {
+    fn weight_with(&mut self, mut weight: u32, options: Appendage<'_>, commit_ns: u64, now_ns: u64) -> u32 {
         let mut scans = false;
         for option in options.elements() {
             match option.tag {
@@ -102,7 +105,9 @@ impl Window {
         if now_ns - std::mem::replace(&mut self.scanned_ns, now_ns) > SCANS_IDLE_NS {
             self.scans = self.scans.min(SCANS_AFTER_IDLE);
         }
-        weight.max(self.limit as u32 / self.scans)
+        let commit_ms = (commit_ns / 1_000_000).max(1);
+        let scans = (u64::from(self.scans) * commit_ms).min(SCANS_MAX.into());
+        weight.max((self.limit / scans) as u32)
     }
 
     #[inline]
@@ -244,40 +249,53 @@ mod tests {
         for kind in *b"OU" {
             for (options, expected) in cases {
                 let mut window = Window::NEW;
-                let weight = window.weight(&Inbound::parse(&request(kind, 700, options)).unwrap(), 0);
+                let weight = window.weight(&Inbound::parse(&request(kind, 700, options)).unwrap(), 0, 0);
                 assert_eq!(weight, expected, "{options:?}");
             }
         }
     }
 
-    /// Regression: small fill-or-kill orders weighed their quantity, although each visited 1,000 orders. A burst of
-    /// them delayed all pairs by 225 ms.
-    #[test]
-    fn the_window_follows_the_length_of_the_scans() {
-        let order = request(b'O', 2, &MINIMUM);
-        let order = Inbound::parse(&order).unwrap();
+    /// Returns a function that fills a new window with small fill-or-kill orders after `idle_ms`, lets each visit
+    /// `visits` orders in vain, and returns their number.
+    fn round_trips(commit_ns: u64) -> impl FnMut((u64, u32)) -> u64 {
         let mut window = Window::NEW;
         let mut now_ns = 0;
-        let mut round_trip = |(idle_ms, visits): (u64, u32)| {
+        move |(idle_ms, visits)| {
             now_ns += idle_ms * 1_000_000;
             let first = window.end;
             window.release(first);
-            let weight = window.weight(&order, now_ns);
+            let weight = window.weight(&Inbound::parse(&request(b'O', 2, &MINIMUM)).unwrap(), commit_ns, now_ns);
             while window.admits(weight) {
                 window.add(weight, window.end);
             }
             let orders = window.end - first;
             window.count_scan(orders as u32 * visits);
-            // The commit takes longer than the weight is remembered.
+            // The responses take longer than the weight is remembered.
             let full_ns = now_ns;
             now_ns += 2 * SCANS_IDLE_NS;
             window.reopen(full_ns, now_ns);
             orders
-        };
+        }
+    }
+
+    const ATTACK: [(u64, u32); 4] = [(101, 1_000), (0, 1_000), (0, 1_000), (0, 1_000)];
+
+    /// Regression: small fill-or-kill orders weighed their quantity, although each visited 1,000 orders. A burst of
+    /// them delayed all pairs by 225 ms.
+    #[test]
+    fn the_window_follows_the_length_of_the_scans() {
+        let mut round_trip = round_trips(100_000);
         assert_eq!([(0, 0); 6].map(&mut round_trip), [2, 8, 32, 128, 512, 512], "a broker's orders");
-        let attack = [(101, 1_000), (0, 1_000), (0, 1_000), (0, 1_000)];
-        assert_eq!(attack.map(&mut round_trip), [8, 2, 2, 2]);
+        assert_eq!(ATTACK.map(&mut round_trip), [8, 2, 2, 2]);
         assert_eq!([(0, 0); 5].map(&mut round_trip), [2, 8, 32, 128, 512], "the book has changed");
+    }
+
+    /// Regression: with voters 20 ms apart, a broker's burst of 100 fill-or-kill orders took three or four commits.
+    #[test]
+    fn more_scans_fit_if_a_commit_is_slow() {
+        let mut round_trip = round_trips(20_000_000);
+        assert_eq!([(0, 0); 4].map(&mut round_trip), [40, 160, 512, 512], "a broker's orders");
+        assert_eq!(ATTACK.map(&mut round_trip), [160, 40, 40, 40]);
     }
 
     /// As `bench order --in-flight 256`: the connection always has unanswered orders.

@@ -23,8 +23,8 @@ const EXECUTIONS_FREE: u64 = 4_096;
 /// How many orders with a minimum quantity fit in the window for each millisecond that a commit takes. Where every
 /// request waits for a slow commit anyway, more scans can precede it before they double its wait.
 const SCANS_MIN: u32 = 2;
-/// No more fit in all. That is enough for 25,000 a second if a commit takes 20 ms.
-const SCANS_MAX: u32 = 512;
+/// That is about 30,000 a second, which is more than the presets' rate limit. They may all turn out to be long.
+const SCANS_MAX: u32 = 32;
 /// After [`SCANS_IDLE_NS`] without such an order, the book may be another, and the number falls to this.
 const SCANS_AFTER_IDLE: u32 = 8;
 const SCANS_IDLE_NS: u64 = 100_000_000;
@@ -105,8 +105,7 @@ impl Window {
         if now_ns - std::mem::replace(&mut self.scanned_ns, now_ns) > SCANS_IDLE_NS {
             self.scans = self.scans.min(SCANS_AFTER_IDLE);
         }
-        let commit_ms = (commit_ns / 1_000_000).max(1);
-        let scans = (u64::from(self.scans) * commit_ms).min(SCANS_MAX.into());
+        let scans = u64::from(self.scans) * commit_ns.div_ceil(1_000_000).max(1);
         weight.max((self.limit / scans) as u32)
     }
 
@@ -285,16 +284,17 @@ mod tests {
     #[test]
     fn the_window_follows_the_length_of_the_scans() {
         let mut round_trip = round_trips(100_000);
-        assert_eq!([(0, 0); 6].map(&mut round_trip), [2, 8, 32, 128, 512, 512], "a broker's orders");
+        assert_eq!([(0, 0); 4].map(&mut round_trip), [2, 8, 32, 32], "a broker's orders");
         assert_eq!(ATTACK.map(&mut round_trip), [8, 2, 2, 2]);
-        assert_eq!([(0, 0); 5].map(&mut round_trip), [2, 8, 32, 128, 512], "the book has changed");
+        assert_eq!([(0, 0); 5].map(&mut round_trip), [2, 8, 32, 32, 32], "the book has changed");
+        assert_eq!([(0, 1_000); 2].map(&mut round_trip), [32, 2], "an attack directly after short scans");
     }
 
     /// Regression: with voters 20 ms apart, a broker's burst of 100 fill-or-kill orders took three or four commits.
     #[test]
     fn more_scans_fit_if_a_commit_is_slow() {
         let mut round_trip = round_trips(20_000_000);
-        assert_eq!([(0, 0); 4].map(&mut round_trip), [40, 160, 512, 512], "a broker's orders");
+        assert_eq!([(0, 0); 4].map(&mut round_trip), [40, 160, 645, 645], "a broker's orders");
         assert_eq!(ATTACK.map(&mut round_trip), [160, 40, 40, 40]);
     }
 

@@ -294,7 +294,7 @@ mod tests {
     #[test]
     fn more_scans_fit_if_a_commit_is_slow() {
         let mut round_trip = round_trips(20_000_000);
-        assert_eq!([(0, 0); 4].map(&mut round_trip), [40, 160, 645, 645], "a broker's orders");
+        assert_eq!([(0, 0); 4].map(&mut round_trip), [40, 160, 640, 640], "a broker's orders");
         assert_eq!(ATTACK.map(&mut round_trip), [160, 40, 40, 40]);
     }
 

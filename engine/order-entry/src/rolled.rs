@@ -24,7 +24,7 @@ const RETRY_NS: u64 = 100_000_000;
 pub(super) struct PastReads {
     /// The buffers that the worker does not have.
     buffers: Vec<Box<[u8]>>,
-    /// Logins whose check waits for space in the worker's queue, at most one per connection.
+    /// Logins whose check waits for the stream store or for space in the worker's queue, at most one per connection.
     unchecked: VecDeque<ConnectionId>,
 }
 
@@ -42,7 +42,8 @@ impl<S: StreamSource> OrderEntry<S> {
     /// trading sessions. Returns false if the login needs no check.
     pub(super) fn check_retention(&mut self, id: ConnectionId) -> bool {
         let is_submitted = if let Some(cursor) = self.requested_list(id) {
-            self.earlier.streams.sessions(id.0, cursor)
+            // The worker knows only the trading sessions that the stream store has begun.
+            self.streams.has_store_begun_day() && self.earlier.streams.sessions(id.0, cursor)
         } else if let Some(cursor) = self.requested_past(id) {
             self.earlier.streams.first(id.0, cursor)
         } else {
@@ -98,7 +99,7 @@ impl<S: StreamSource> OrderEntry<S> {
         is_current.then_some(StreamCursor { session_name, session: session.0, date_min: 0, number, end: None })
     }
 
-    /// Retries a check that found the worker's queue full.
+    /// Retries a check that had to wait.
     #[inline]
     pub(super) fn retry_retention_check(&mut self) {
         if !self.past.unchecked.is_empty()

@@ -98,6 +98,10 @@ struct FakeStreams {
 }
 
 impl StreamSource for FakeStreams {
+    fn has_store_begun_day(&self) -> bool {
+        true
+    }
+
     fn rolled_past(&self, _: SessionId, _: u64) -> Option<[u8; 10]> {
         None
     }

@@ -6,7 +6,7 @@ use crate::support::harness::Cluster;
 use crate::support::login::log_in;
 use crate::support::membership::{members, step};
 use lockstep_api::admin::protocol::{ChangeState, Command, ReplaceNode};
-use lockstep_api::config::{ARCHIVE_DIRECTORY, AcknowledgementPolicy, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
+use lockstep_api::config::{ARCHIVE_DIRECTORY, AcknowledgementPolicy, AgentName, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_journal::archive::{Archive, ArchiveKind};
 use lockstep_journal::segment::segment_name;
 use lockstep_journal::snapshot;
@@ -163,6 +163,26 @@ fn a_rolled_session_is_read_to_its_end_after_a_new_timeline_has_begun() {
     assert!(current.accepted.is_some_and(|(name, number)| name != NAME && number == 1));
     let listed = [NAME, current.accepted.unwrap().0].map(|name| RetainedSession(name).to_string());
     assert_eq!(replay(&mut cluster, "ALICE", (RETAINED_SESSIONS, 0)).text, listed.concat() + "S");
+}
+
+/// Regression: directly after a day had opened, the list lacked its session, because the stream store had not run yet.
+#[test]
+fn the_list_of_retained_sessions_waits_for_the_stream_store() {
+    let mut cluster = single_node(|_| ());
+    replay(&mut cluster, "ALICE", (BLANK, 1));
+    cluster.nodes[0].hanging = Some(AgentName::Stream);
+    cluster.admin(0, r#""close_day""#);
+    cluster.admin(0, r#""reopen_day""#);
+    let mut asking =
+        Client::connect_to(&cluster.network, cluster.nodes[0].address(), "ALICE", (RETAINED_SESSIONS, 0), Vec::new());
+    drain(&mut cluster, &mut asking);
+    cluster.nodes[0].hanging = None;
+    cluster.run("the list", |_| {
+        asking.poll();
+        asking.is_disconnected
+    });
+    let listed = [NAME, *b" 20261217B"].map(|name| RetainedSession(name).to_string());
+    assert_eq!(asking.text, listed.concat() + "S");
 }
 
 #[test]

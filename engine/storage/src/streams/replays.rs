@@ -38,6 +38,8 @@ pub trait StreamSource {
     /// Called when order entry reads the start of a day. From then on, numbers refer to the messages of
     /// its trading session.
     fn begin_day(&mut self, day: StreamDay);
+    /// Whether the stream store has begun that day too.
+    fn has_store_begun_day(&self) -> bool;
     /// Returns the name of the current trading session if message `number` was sent before its last roll. Only
     /// [`StreamHistory`](super::StreamHistory) can read that message, if it is retained.
     fn rolled_past(&self, session: SessionId, number: u64) -> Option<[u8; 10]>;
@@ -92,6 +94,10 @@ impl StreamSource for Replays {
     fn begin_day(&mut self, day: StreamDay) {
         self.day = Some(day);
         self.expected_day += DAY_STEP;
+    }
+
+    fn has_store_begun_day(&self) -> bool {
+        self.progress.day() >= self.expected_day
     }
 
     fn rolled_past(&self, session: SessionId, number: u64) -> Option<[u8; 10]> {

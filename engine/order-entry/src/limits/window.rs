@@ -91,15 +91,15 @@ impl Window {
     /// The state machine rejects an order that repeats an option. It gives a replacement the original's PostOnly, but
     /// order entry does not know the original.
     fn weight_with(&mut self, mut weight: u32, options: Appendage<'_>, commit_ns: u64, now_ns: u64) -> u32 {
-        let mut scans = false;
+        let mut has_minimum = false;
         for option in options.elements() {
             match option.tag {
                 OptionTag::POST_ONLY if option.value::<u8>() == Some(post_only::YES) => weight = 0,
-                OptionTag::MIN_QUANTITY => scans |= option.value::<u32>() != Some(0),
+                OptionTag::MIN_QUANTITY => has_minimum |= option.value::<u32>() != Some(0),
                 _ => {}
             }
         }
-        if !scans {
+        if !has_minimum {
             return weight;
         }
         if now_ns - std::mem::replace(&mut self.scanned_ns, now_ns) > SCANS_IDLE_NS {

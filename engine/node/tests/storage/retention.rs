@@ -3,7 +3,7 @@
 use crate::support::client::Client;
 use crate::support::days::{DAY, ORDERS, directory, flood, never_close, roll, single_node, stream_days};
 use crate::support::harness::Cluster;
-use crate::support::login::log_in;
+use crate::support::login::{connect, log_in};
 use crate::support::membership::{members, step};
 use lockstep_api::admin::protocol::{ChangeState, Command, ReplaceNode};
 use lockstep_api::config::{ARCHIVE_DIRECTORY, AcknowledgementPolicy, AgentName, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
@@ -173,8 +173,7 @@ fn the_list_of_retained_sessions_waits_for_the_stream_store() {
     cluster.nodes[0].hanging = Some(AgentName::Stream);
     cluster.admin(0, r#""close_day""#);
     cluster.admin(0, r#""reopen_day""#);
-    let mut asking =
-        Client::connect_to(&cluster.network, cluster.nodes[0].address(), "ALICE", (RETAINED_SESSIONS, 0), Vec::new());
+    let mut asking = connect(&cluster, 0, "ALICE", (RETAINED_SESSIONS, 0));
     drain(&mut cluster, &mut asking);
     cluster.nodes[0].hanging = None;
     cluster.run("the list", |_| {

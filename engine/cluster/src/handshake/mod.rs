@@ -8,6 +8,7 @@
 //! **Invariant:** an opening can be replayed, so the responder acts on nothing before the confirmation. The layout is
 //! normative in `docs/reference/cluster-protocol.md`.
 
+mod cipher;
 mod error;
 mod hello;
 mod noise;

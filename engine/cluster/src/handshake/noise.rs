@@ -1,5 +1,6 @@
 //! Configures `snow`, which implements the Noise protocol (<https://noiseprotocol.org/noise.html>, revision 34).
 
+use super::cipher::AesGcm;
 use crate::keys::{Fingerprint, Keyring};
 use lockstep_journal::seal::SealKey;
 use lockstep_runtime::platform::SharedPlatform;
@@ -92,6 +93,6 @@ impl CryptoResolver for Resolver {
     }
 
     fn resolve_cipher(&self, choice: &CipherChoice) -> Option<Box<dyn Cipher>> {
-        DefaultResolver.resolve_cipher(choice)
+        (*choice == CipherChoice::AESGCM).then(|| Box::<AesGcm>::default() as _)
     }
 }

@@ -137,8 +137,8 @@ fn handshake() -> Samples {
     listening.read_confirmation(&confirmation).unwrap();
     let mut channel = Session::into_channel(connecting);
     let mut encrypted = Vec::new();
-    channel.begin_frame(&Content::Keepalive, 0, |_| ());
-    channel.flush(|bytes| encrypted.extend_from_slice(bytes));
+    channel.begin_frame(&Content::Keepalive, 0, &mut encrypted);
+    channel.flush(&mut encrypted);
     let refused = |why| {
         let mut bytes = refusal(&why);
         // Bytes 8 and 9 are the versions of this binary.

@@ -34,6 +34,26 @@ pub enum ChannelError {
     Frame(#[from] FrameError),
 }
 
+/// Takes the bytes that a channel sends.
+pub trait Output {
+    fn write(&mut self, bytes: &[u8]);
+
+    /// Appends `length` bytes, which the caller fills. `None`: they do not fit in one piece, and nothing was appended.
+    fn reserve(&mut self, length: usize) -> Option<&mut [u8]>;
+}
+
+impl Output for Vec<u8> {
+    fn write(&mut self, bytes: &[u8]) {
+        self.extend_from_slice(bytes);
+    }
+
+    fn reserve(&mut self, length: usize) -> Option<&mut [u8]> {
+        let start = self.len();
+        self.resize(start + length, 0);
+        Some(&mut self[start..])
+    }
+}
+
 /// Both directions of one connection. Its buffers are allocated once.
 #[derive(Debug)]
 pub struct Channel {
@@ -49,7 +69,7 @@ struct Encryption {
     noise: TransportState,
     /// Plaintext for the next outgoing message.
     staged: Vec<u8>,
-    /// Space for one outgoing message with its prefix.
+    /// Space for one outgoing message with its prefix, if the output cannot take it in one piece.
     sealed: Box<[u8]>,
     /// The first `opened_length` bytes are decrypted, and begin with a frame that was not handled yet.
     opened: Box<[u8]>,
@@ -99,9 +119,8 @@ impl Channel {
         space.saturating_sub(overhead + encryption.staged.len())
     }
 
-    /// Begins the next frame. Exactly `payload_length` bytes must follow by [`Self::write`]. `out` takes the bytes for
-    /// the connection.
-    pub fn begin_frame(&mut self, content: &Content, payload_length: usize, out: impl FnMut(&[u8])) {
+    /// Begins the next frame. Exactly `payload_length` bytes must follow by [`Self::write`].
+    pub fn begin_frame(&mut self, content: &Content, payload_length: usize, out: &mut impl Output) {
         self.frames_out += 1;
         let number = self.frames_out;
         match content {
@@ -116,25 +135,25 @@ impl Channel {
     }
 
     /// Writes part of a frame. It may be held back until [`Self::flush`], so that several frames share one message.
-    pub fn write(&mut self, mut bytes: &[u8], mut out: impl FnMut(&[u8])) {
+    pub fn write(&mut self, mut bytes: &[u8], out: &mut impl Output) {
         let Some(encryption) = &mut self.encryption else {
-            return out(bytes);
+            return out.write(bytes);
         };
         while !bytes.is_empty() {
             let free = PLAINTEXT_MAX - encryption.staged.len();
             let (part, rest) = bytes.split_at(bytes.len().min(free));
             encryption.staged.extend_from_slice(part);
             if part.len() == free {
-                out(encryption.seal());
+                encryption.seal(out);
             }
             bytes = rest;
         }
     }
 
     /// Passes everything that was held back to `out`.
-    pub fn flush(&mut self, out: impl FnOnce(&[u8])) {
+    pub fn flush(&mut self, out: &mut impl Output) {
         if let Some(encryption) = self.encryption.as_mut().filter(|e| !e.staged.is_empty()) {
-            out(encryption.seal());
+            encryption.seal(out);
         }
     }
 
@@ -182,17 +201,25 @@ impl Channel {
 }
 
 impl Encryption {
-    /// Encrypts the staged bytes. Returns the message with its prefix.
-    fn seal(&mut self) -> &[u8] {
-        let (prefix, message) = self.sealed.split_at_mut(PREFIX_LENGTH);
-        let written = self.noise.write_message(&self.staged, message);
-        let length = written.expect("the buffer holds the longest message");
-        prefix.copy_from_slice(&(length as u16).to_be_bytes());
+    /// Encrypts the staged bytes into `out`, as one message with its prefix.
+    fn seal(&mut self, out: &mut impl Output) {
+        let length = PREFIX_LENGTH + self.staged.len() + TAG_LENGTH;
+        let mut encrypt_into = |space: &mut [u8]| {
+            let (prefix, message) = space.split_at_mut(PREFIX_LENGTH);
+            prefix.copy_from_slice(&(message.len() as u16).to_be_bytes());
+            let written = self.noise.write_message(&self.staged, message);
+            assert_eq!(written, Ok(message.len()), "the space was measured for this message");
+        };
+        if let Some(space) = out.reserve(length) {
+            encrypt_into(space);
+        } else {
+            encrypt_into(&mut self.sealed[..length]);
+            out.write(&self.sealed[..length]);
+        }
         self.staged.clear();
         if self.noise.sending_nonce().is_multiple_of(REKEY_MESSAGES) {
             self.noise.rekey_outgoing();
         }
-        &self.sealed[..PREFIX_LENGTH + length]
     }
 
     /// Decrypts a message behind the incomplete frame in `opened`.
@@ -250,10 +277,10 @@ mod tests {
         let mut wire = Vec::new();
         let content = Content::Control(ControlMessage::Chunk(ChunkHeader::default()));
         for payload in payloads {
-            channel.begin_frame(&content, payload.len(), |b| wire.extend_from_slice(b));
-            channel.write(payload, |b| wire.extend_from_slice(b));
+            channel.begin_frame(&content, payload.len(), &mut wire);
+            channel.write(payload, &mut wire);
         }
-        channel.flush(|b| wire.extend_from_slice(b));
+        channel.flush(&mut wire);
         wire
     }
 
@@ -308,6 +335,28 @@ mod tests {
             let length = send(&mut sender, &[&payload]).len();
             assert!((space - 18..=space).contains(&length), "{space}: {length}");
         }
+    }
+
+    /// A send buffer has no space in one piece where it wraps.
+    #[test]
+    fn a_message_that_cannot_be_encrypted_into_the_output_is_copied() {
+        struct Wrapping(Vec<u8>);
+        impl Output for Wrapping {
+            fn write(&mut self, bytes: &[u8]) {
+                self.0.extend_from_slice(bytes);
+            }
+
+            fn reserve(&mut self, _: usize) -> Option<&mut [u8]> {
+                None
+            }
+        }
+        let [mut sender, mut receiver] = channels([false; 2]);
+        let mut out = Wrapping(send(&mut sender, &[b"before"]));
+        sender.begin_frame(&Content::Control(ControlMessage::Chunk(ChunkHeader::default())), PLAINTEXT_MAX, &mut out);
+        sender.write(&[7; PLAINTEXT_MAX], &mut out);
+        sender.flush(&mut out);
+        let wire = [out.0, send(&mut sender, &[b"after"])].concat();
+        assert_eq!(receive(&mut receiver, &wire), (3, Ok(wire.len())));
     }
 
     #[test]

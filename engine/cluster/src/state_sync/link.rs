@@ -91,12 +91,10 @@ fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Shared {
     fn send(&mut self, content: &Content) -> std::io::Result<()> {
-        let mut result = Ok(());
-        // A frame without payload is written by exactly one of the two calls.
-        let mut write = |bytes: &[u8]| result = self.stream.write_all(bytes);
-        self.channel.begin_frame(content, 0, &mut write);
-        self.channel.flush(write);
-        result
+        let mut bytes = Vec::new();
+        self.channel.begin_frame(content, 0, &mut bytes);
+        self.channel.flush(&mut bytes);
+        self.stream.write_all(&bytes)
     }
 
     /// Starts a thread that sends keepalives or progress reports until the link is dropped.

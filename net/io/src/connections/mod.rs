@@ -144,14 +144,22 @@ impl Connections {
     /// Like [`Self::send`], but copies nothing and returns false unless all bytes fit. It requests no `sendable`.
     #[inline(always)]
     pub fn send_all(&mut self, connection: ConnectionId, bytes: &[u8]) -> bool {
-        if let Some(index) = self.find_open(connection)
-            && let Some(range) = self.slots[index as usize].out.append_before_wrap(self.out.piece_bytes(), bytes.len())
-        {
-            self.mark_dirty(index);
-            self.out.bytes_mut(index, range).copy_from_slice(bytes);
+        if let Some(space) = self.reserve(connection, bytes.len()) {
+            space.copy_from_slice(bytes);
             return true;
         }
         self.send_all_across_wrap(connection, bytes)
+    }
+
+    /// Appends `length` bytes to the send buffer, and returns them for the caller to fill. Returns `None`, and appends
+    /// nothing, if the connection is not open, or if they do not fit in one piece before the buffer wraps.
+    #[inline(always)]
+    #[must_use = "the bytes are sent as they are"]
+    pub fn reserve(&mut self, connection: ConnectionId, length: usize) -> Option<&mut [u8]> {
+        let index = self.find_open(connection)?;
+        let range = self.slots[index as usize].out.append_before_wrap(self.out.piece_bytes(), length)?;
+        self.mark_dirty(index);
+        Some(self.out.bytes_mut(index, range))
     }
 
     #[cold]

@@ -78,8 +78,8 @@ pub mod peer_link {
         let ping = |number: usize| Content::Control(ControlMessage::Ping(number as u64));
         let mut wire = Vec::new();
         for number in 0..3 {
-            sender.begin_frame(&ping(number), 0, |_| ());
-            sender.flush(|bytes| wire.extend_from_slice(bytes));
+            sender.begin_frame(&ping(number), 0, &mut wire);
+            sender.flush(&mut wire);
         }
         let intact = mask.iter().position(|byte| *byte != 0).unwrap_or(wire.len());
         let mut count = 0;

@@ -66,7 +66,7 @@ impl Comparison {
         }
         self.sent_ns = now_ns;
         self.sent_index = index;
-        peers.send_control(to, |node| reports.state_for(node, history, index).map(self.message));
+        peers.send_report(to, |node| reports.state_for(node, history, index).map(self.message));
     }
 
     /// Stores the verdict, and logs a change.

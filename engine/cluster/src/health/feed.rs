@@ -127,7 +127,7 @@ impl FeedComparison {
         if self.have_receivers_changed(feed) || is_checksum_due() {
             let has_receivers = feed.has_receivers();
             self.sent_receivers = Some(has_receivers);
-            peers.send_control(to, |_| Some(ControlMessage::FeedReceivers(has_receivers)));
+            peers.send_report(to, |_| Some(ControlMessage::FeedReceivers(has_receivers)));
         }
         // Reading the publisher's index in every duty cycle would cost a cache miss each time.
         if now_ns < self.due_ns {
@@ -138,7 +138,7 @@ impl FeedComparison {
         if std::mem::replace(&mut self.sent_index, index) == index && !self.reports.is_searching() {
             return;
         }
-        peers.send_control(to, |node| {
+        peers.send_report(to, |node| {
             let checksum = self.reports.state_for(node, &feed.checksums, index);
             checksum.map(ControlMessage::FeedChecksum)
         });

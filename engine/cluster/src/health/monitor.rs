@@ -430,27 +430,27 @@ impl HealthMonitor {
                 for (slot, voter) in unreached.iter_mut().zip(voters) {
                     *slot = voter.0;
                 }
-                peers.send_control(to, |_| Some(ControlMessage::Unreached(unreached)));
+                peers.send_report(to, |_| Some(ControlMessage::Unreached(unreached)));
             }
             if let Some((term, index)) = log.raft.acknowledged() {
                 let term = term.0;
                 let index = index.0;
                 let acknowledged = ControlMessage::Acknowledged(Acknowledged { term, index });
-                peers.send_control(to, |_| Some(acknowledged));
+                peers.send_report(to, |_| Some(acknowledged));
             }
             // The loss term is repeated, because a full send buffer drops a control message.
             peers.send_loss_term(to, |_| true);
             // The clock precedes the log report, which may confirm the receiver's incarnation.
             let clock = ControlMessage::Clock(self.time.report(log.raft.is_leader()));
-            peers.send_control(to, |_| Some(clock));
+            peers.send_report(to, |_| Some(clock));
             let position = self.position(log);
-            peers.send_control(to, |node| {
+            peers.send_report(to, |node| {
                 let known_start = journals.start(node.0).id;
                 Some(ControlMessage::LogReport(LogReport { known_start, ..position }))
             });
             let round_trip = ControlMessage::QuorumRoundTrip(log.raft.quorum_round_trip_ns().unwrap_or(u64::MAX));
-            peers.send_control(to, |_| members.is_voter(self.node).then_some(round_trip));
-            peers.send_control(to, |_| Some(ControlMessage::Ping(now_ns)));
+            peers.send_report(to, |_| members.is_voter(self.node).then_some(round_trip));
+            peers.send_report(to, |_| Some(ControlMessage::Ping(now_ns)));
             self.slow_link.check(&log.raft, &self.peer_reports, now_ns);
         }
         self.feed.send(now_ns, &self.status.feed, peers, to);

@@ -170,6 +170,9 @@ impl<D: Driver> Replica<D> {
     }
 
     /// Sends Raft messages and their batches, and with them the reports that are due. Returns the amount of work.
+    ///
+    /// A commit waits only for the voters. So their appends precede the reports, and leave before any work is done for a
+    /// standby or a learner.
     fn send(&mut self, now: Now) -> usize {
         let connections = self.driver.connections();
         let mut has_messages = false;
@@ -177,12 +180,17 @@ impl<D: Driver> Replica<D> {
             self.peers.send(&outgoing, connections);
             has_messages = true;
         }
+        let appends = self.peers.send_appends_to_voters(&self.log, connections);
         if has_messages || !self.health.may_defer_reports(now, &self.log) {
             self.health.send_reports(now, &self.log, &self.persistence.stored.journals, &mut self.peers, connections);
         }
-        let work = self.peers.send_waiting(&mut self.log, connections);
+        if appends > 0 {
+            self.peers.flush_voters(&self.log, connections);
+            self.driver.flush();
+        }
+        let others = self.peers.send_waiting(&mut self.log, self.driver.connections());
         self.driver.flush();
-        work
+        appends + others
     }
 
     /// Queues the fragments of forwarded admin requests and responses. Returns their number.

@@ -161,13 +161,19 @@ impl Outbox {
     /// Sends a control message at once. Returns false if it is dropped, because the send buffer is full; a later one
     /// supersedes it.
     pub fn send_control(&mut self, control: &ControlMessage, wire: &mut Wire<'_>) -> bool {
+        let fits = self.write_control(control, wire);
+        wire.flush();
+        fits
+    }
+
+    /// Like [`Self::send_control`], but the message may be held back until the caller flushes `wire`.
+    pub fn write_control(&mut self, control: &ControlMessage, wire: &mut Wire<'_>) -> bool {
         let payload = control.payload();
         let fits = wire.capacity() >= HEAD_LENGTH + payload.len();
         if fits {
             self.sent_ns = self.now_ns;
             wire.begin_frame(&Content::Control(*control), payload.len());
             wire.write(payload);
-            wire.flush();
         }
         fits
     }
@@ -240,10 +246,32 @@ impl Outbox {
         self.from_disk = found;
     }
 
-    /// `peer` identifies this outbox in read requests. Returns the number of messages sent.
+    /// Sends what waits, and requests what must be read from disk for it. `peer` identifies this outbox in those
+    /// requests. Returns the number of messages sent.
     pub fn send_waiting(&mut self, peer: usize, log: &mut ReplicatedLog, wire: &mut Wire<'_>) -> usize {
         let mut work = self.send_chunk(log.raft.is_leader(), wire);
         self.begin_chunk(|at| log.read_chunk(peer, at));
+        let (appends, unread) = self.send_appends(log, wire);
+        work += appends;
+        if let Some(append) = unread.filter(|_| self.now_ns >= self.retry_ns) {
+            // One append of small batches is too little for a read. Committed batches never change, so they can be read
+            // ahead.
+            let last = log.raft.acknowledged().map_or(append.last, |(_, committed)| committed.max(append.last));
+            log.read_batches(BatchRange { peer, first: append.previous.0 + 1, last: last.0 });
+        }
+        if self.waiting.is_empty()
+            && let Some(message) = self.timeout_now.take()
+        {
+            self.send_now(&message, wire);
+            work += 1;
+        }
+        work
+    }
+
+    /// Sends the waiting appends as far as space, budget and pace allow. Returns the number of messages sent, and the
+    /// next append if its first batch is not in memory.
+    pub fn send_appends(&mut self, log: &ReplicatedLog, wire: &mut Wire<'_>) -> (usize, Option<Append>) {
+        let mut work = 0;
         self.budget.refresh(self.now_ns);
         while !self.awaits_budget()
             && let Some((term, append)) = self.waiting.front().copied()
@@ -262,24 +290,11 @@ impl Outbox {
                     self.waiting[0].1 = rest;
                 }
                 Sent::BufferFull => break,
-                Sent::NotInMemory if self.now_ns < self.retry_ns => break,
-                Sent::NotInMemory => {
-                    // One append of small batches is too little for a read. Committed batches never change, so they
-                    // can be read ahead.
-                    let last = log.raft.acknowledged().map_or(append.last, |(_, committed)| committed.max(append.last));
-                    log.read_batches(BatchRange { peer, first: append.previous.0 + 1, last: last.0 });
-                    break;
-                }
+                Sent::NotInMemory => return (work, Some(append)),
             }
             work += 1;
         }
-        if self.waiting.is_empty()
-            && let Some(message) = self.timeout_now.take()
-        {
-            self.send_now(&message, wire);
-            work += 1;
-        }
-        work
+        (work, None)
     }
 
     /// Whether something waits because the budget of this period or the credit of the pace is spent.

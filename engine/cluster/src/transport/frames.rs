@@ -43,6 +43,19 @@ impl Peers {
         }
     }
 
+    /// Like [`Self::send_control`], but the message is encrypted together with the others of this duty cycle.
+    /// [`Self::send_waiting`] must follow.
+    pub fn send_report(&mut self, to: &mut Connections, mut report: impl FnMut(NodeId) -> Option<ControlMessage>) {
+        for peer in &mut self.peers {
+            let node = peer.node;
+            if let Some((outbox, mut wire)) = peer.wire(to)
+                && let Some(report) = report(node)
+            {
+                outbox.write_control(&report, &mut wire);
+            }
+        }
+    }
+
     /// Sends the loss term, if there is one, to each connected peer that `is_receiver` selects.
     pub fn send_loss_term(&mut self, to: &mut Connections, is_receiver: impl Fn(NodeId) -> bool) {
         let term = self.loss_term;
@@ -65,6 +78,30 @@ impl Peers {
             return FragmentSent::NotConnected;
         };
         if outbox.send_admin(header, bytes, &mut wire) { FragmentSent::Yes } else { FragmentSent::BufferFull }
+    }
+
+    /// Writes the appends for voters whose batches are in memory. [`Self::flush_voters`] must follow. Returns their
+    /// number.
+    pub fn send_appends_to_voters(&mut self, log: &ReplicatedLog, connections: &mut Connections) -> usize {
+        let mut work = 0;
+        for peer in &mut self.peers {
+            if peer.outbox.has_waiting_appends()
+                && log.raft.membership().is_voter(peer.node)
+                && let Some((outbox, mut wire)) = peer.wire(connections)
+            {
+                work += outbox.send_appends(log, &mut wire).0;
+            }
+        }
+        work
+    }
+
+    /// Moves everything that was written for voters into their send buffers.
+    pub fn flush_voters(&mut self, log: &ReplicatedLog, connections: &mut Connections) {
+        for peer in self.peers.iter_mut().filter(|peer| log.raft.membership().is_voter(peer.node)) {
+            if let Some((_, mut wire)) = peer.wire(connections) {
+                wire.flush();
+            }
+        }
     }
 
     /// Sends queued batches while there is buffer space, and flushes each channel. Returns the number of messages sent.

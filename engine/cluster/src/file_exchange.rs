@@ -154,7 +154,7 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
         self.peers.set_now(now.monotonic_ns);
         self.peers.maintain(&mut None, &mut self.driver);
         let mut work = self.driver.poll(&mut Callbacks { peers: &mut self.peers, log: None });
-        let events = self.peers.take_events();
+        let events = Vec::from_iter(std::iter::from_fn(|| self.peers.poll_event()));
         let is_link = |event: &PeerEvent| matches!(event, PeerEvent::Connection(_));
         if self.names.poll(now.monotonic_ns) || events.iter().any(is_link) {
             self.update_routes();

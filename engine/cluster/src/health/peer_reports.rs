@@ -294,14 +294,13 @@ impl PeerReports {
 
     /// The last batch after which a quorum of `voters` had this node's digest.
     pub fn confirmed_index(&self, voters: &[NodeId], applied: u64) -> u64 {
-        let peers = self.peers.iter();
-        let peers = peers.filter(|other| voters.contains(&other.node));
-        let mut same: Vec<u64> = peers.map(|other| other.last_match).collect();
-        same.sort_unstable_by(|a, b| b.cmp(a));
-        match self.peers_for_quorum(voters) {
-            0 => applied,
-            needed => same.get(needed - 1).copied().unwrap_or(0).min(applied),
+        let needed = self.peers_for_quorum(voters);
+        if needed == 0 {
+            return applied;
         }
+        let matches = || self.peers.iter().filter(|other| voters.contains(&other.node)).map(|other| other.last_match);
+        let has_quorum = |index: &u64| matches().filter(|other| other >= index).count() >= needed;
+        matches().filter(has_quorum).max().unwrap_or(0).min(applied)
     }
 
     /// The highest batch that any peer has reported as applied.

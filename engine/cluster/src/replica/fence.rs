@@ -30,8 +30,11 @@ impl<D: Driver> Replica<D> {
             return Err(self.fencing.marker.end(self.node, by));
         }
         let work = self.poll_network();
-        let is_connection = |event: &PeerEvent| matches!(event, PeerEvent::Connection(_));
-        if self.peers.take_events().iter().any(is_connection) || is_first {
+        let mut has_new_connection = false;
+        while let Some(event) = self.peers.poll_event() {
+            has_new_connection |= matches!(event, PeerEvent::Connection(_));
+        }
+        if has_new_connection || is_first {
             let connections = self.driver.connections();
             self.peers.send_control(connections, |_| Some(ControlMessage::Superseded(by)));
         }

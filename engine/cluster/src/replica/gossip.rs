@@ -48,7 +48,7 @@ impl<D: Driver> Replica<D> {
 
     /// Handles control messages, and connections that were established or lost.
     pub(super) fn handle_peer_events(&mut self) -> Result<(), Fatal> {
-        for event in self.peers.take_events() {
+        while let Some(event) = self.peers.poll_event() {
             match event {
                 PeerEvent::Control(from, ControlMessage::OtherJournal) => {
                     return Err(lost_journal(self.node, from));

@@ -65,7 +65,7 @@ impl Peers {
                 let fenced = HandshakeError::ByPeer(HandshakeError::OlderTimeline.number());
                 if session.read_confirmation(message) == Err(fenced) {
                     let node = session.theirs.sender();
-                    self.events.push(PeerEvent::FenceAcknowledged(node));
+                    self.events.push_back(PeerEvent::FenceAcknowledged(node));
                 }
                 to.close(id, Close::AfterFlush);
                 (Stage::Closing, bytes.len())
@@ -174,7 +174,7 @@ impl Peers {
             to.send(id, &session.confirm(verdict));
         }
         if verdict == Err(HandshakeError::OlderTimeline) {
-            self.events.push(PeerEvent::FenceAcknowledged(theirs.sender()));
+            self.events.push_back(PeerEvent::FenceAcknowledged(theirs.sender()));
         }
         match verdict {
             Ok(()) => self.establish(slot, at, session, to, log),
@@ -373,7 +373,7 @@ impl Peers {
             log.raft.handle_messages_lost(node);
         }
         self.repeat_fetch(node, to);
-        self.events.push(PeerEvent::Connection(node));
+        self.events.push_back(PeerEvent::Connection(node));
         Stage::Up
     }
 

@@ -181,7 +181,7 @@ impl Peers {
             if let Some(log) = log.as_mut().filter(|_| why != CloseReason::Local) {
                 log.raft.handle_link_lost(node);
             }
-            self.events.push(PeerEvent::Connection(node));
+            self.events.push_back(PeerEvent::Connection(node));
         }
     }
 }

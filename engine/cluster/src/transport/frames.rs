@@ -250,13 +250,13 @@ impl Peers {
             }
             ControlMessage::Admin(header) => {
                 let bytes = payload.to_vec();
-                self.events.push(PeerEvent::Admin(node, header, bytes));
+                self.events.push_back(PeerEvent::Admin(node, header, bytes));
             }
             // A lower value replaces a higher one: the peer has checked its log against that in the handshake, and
             // since then an operator may have accepted the loss.
             ControlMessage::Acknowledged(acknowledged) => {
                 peer.acknowledged = Some(acknowledged);
-                self.events.push(PeerEvent::Control(node, control));
+                self.events.push_back(PeerEvent::Control(node, control));
                 // Raft gets the commit at once, because the next control message may let a sole voter elect itself.
                 let term = Term(acknowledged.term);
                 let index = LogIndex(acknowledged.index);
@@ -278,7 +278,7 @@ impl Peers {
                 }
             }
             _ => {
-                self.events.push(PeerEvent::Control(node, control));
+                self.events.push_back(PeerEvent::Control(node, control));
             }
         }
     }

@@ -39,6 +39,7 @@ use lockstep_runtime::platform::SharedPlatform;
 use rotation::LinkKeys;
 use round_trip::RoundTrip;
 use route::Route;
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 
 mod authenticate;
@@ -234,7 +235,7 @@ pub struct Peers {
     /// A peer has found another live process with this node's id. If this one took over whenever a connection of the
     /// other one ends, each could end up with some of the peers, and the id would count in two quorums.
     is_duplicate: bool,
-    events: Vec<PeerEvent>,
+    events: VecDeque<PeerEvent>,
     fetch: Option<fetch::Fetch>,
     pacing: pacing::Pacing,
     /// The peer that is served first. It rotates after each read request, so that no peer starves.
@@ -337,7 +338,7 @@ impl Peers {
             seen_acknowledged: (0, 0),
             is_isolated: false,
             is_duplicate: false,
-            events: Vec::new(),
+            events: VecDeque::new(),
             fetch: None,
             pacing: pacing::Pacing::default(),
             first: 0,
@@ -419,9 +420,9 @@ impl Peers {
         }
     }
 
-    /// Returns the events since the last call.
-    pub fn take_events(&mut self) -> Vec<PeerEvent> {
-        std::mem::take(&mut self.events)
+    /// Removes and returns the oldest event.
+    pub fn poll_event(&mut self) -> Option<PeerEvent> {
+        self.events.pop_front()
     }
 
     /// Whether [`Self::isolate`] is in effect.

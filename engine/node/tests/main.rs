@@ -6,6 +6,7 @@ mod disaster;
 mod feed;
 mod latency;
 mod network;
+mod order_path;
 mod quick_close;
 mod replication;
 mod stepped;

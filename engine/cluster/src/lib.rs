@@ -57,6 +57,6 @@ pub use membership::loss::{LossRefused, PromotionPreview};
 pub use membership::promotion::{PromotionRefused, PromotionRequest};
 pub use protocol::control::LogReport;
 pub use protocol::release::BuildVersion;
-pub use replica::Replica;
 pub use replica::parts::ReplicaParts;
-pub use transport::{LinkCounters, LinkStatus, limits};
+pub use replica::{DriverObserver, Replica};
+pub use transport::{LinkCounters, LinkStatus, PEER_CONNECTIONS_MAX, limits};

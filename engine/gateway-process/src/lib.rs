@@ -30,7 +30,7 @@ use lockstep_runtime::process::capabilities::{self, Retain};
 use lockstep_runtime::process::{mlock, signals};
 use lockstep_runtime::pulse::Pulse;
 use lockstep_runtime::worker::start_worker;
-use lockstep_xdp::HostDriver;
+use lockstep_xdp::{BypassRequests, HostDriver};
 use metrics::Metrics;
 use names::NodeNames;
 use std::net::SocketAddr;
@@ -238,10 +238,10 @@ fn bind_fatal(error: impl std::fmt::Display) -> Fatal {
 }
 
 fn open_network(config: &GatewayConfig, limits: &Limits, start: Start) -> Result<Sockets, Fatal> {
-    let mut network = Sockets::new(&config.network);
+    let mut network = Sockets::of_gateway(config);
     // This forks, so it comes before the large allocations and the listener.
     if let Some(bypass) = network.bypass()
-        && let Err(error) = bypass.start_reset_watcher(limits.connections_max)
+        && let Err(error) = BypassRequests::start_reset_watcher(&[(bypass, limits.connections_max)])
     {
         tracing::warn!(
             %error,

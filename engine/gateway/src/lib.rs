@@ -161,6 +161,7 @@ impl Relay {
         if takeover.must_reconnect {
             self.reconnect("the key or stale_after has changed", net);
         }
+        self.clients.iter().for_each(|client| client.allow_link_bypass(net));
     }
 
     /// The longest time that the caller may sleep after a duty cycle without work, if the driver does not wake it.

@@ -38,7 +38,7 @@ pub fn check_addresses(config: &Config, ports: Ports) -> Result<(), Fatal> {
     for (key, address) in [("feed.listen", feed.listen)].into_iter().chain(drop_copy) {
         ReservedAddress::new(probed(address)).map_err(|error| unusable(key, address, &error))?;
     }
-    let network = Sockets::new(&config.network);
+    let network = Sockets::of_node(config, false);
     if !feed.retransmit_networks.is_empty() {
         let bound = network.bind_datagram(Endpoint::Unicast(probed(feed.listen)), 0);
         bound.map_err(|error| unusable("feed.listen", feed.listen, &format_args!("UDP: {error}")))?;

@@ -83,6 +83,8 @@ pub struct NodeOptions {
     /// The operator confirms that the clock is correct, however far it is from the last batch's
     /// timestamp.
     pub accept_clock: bool,
+    /// A second process ends this one's connections if it is killed.
+    pub has_quick_close: bool,
     /// Receives startup and recovery messages for the operator.
     pub report: fn(&str),
     /// Executes the admin command `restart_node`.
@@ -206,16 +208,9 @@ impl Node {
         let report = options.report;
         let descriptors = descriptors::prepare(config, report)?;
         feed::check_addresses(config, feed::Ports::Free)?;
-        let network = Sockets::new(&config.network);
+        let network = Sockets::of_node(config, options.has_quick_close);
         // This forks, so it comes before the large allocations, the journal's lock and the listeners.
-        if let Some(bypass) = network.bypass()
-            && let Err(error) = bypass.start_reset_watcher(descriptors.connections_max + SPARE_CONNECTIONS)
-        {
-            tracing::warn!(
-                %error,
-                "no reset watcher: if this process is killed, bypassed clients notice it only at their next request or heartbeat"
-            );
-        }
+        let bypasses = start_reset_watcher(&network, descriptors.connections_max);
         let answered = answered::last_answered(&counters_file(config), config.cluster.node);
         let counters = create_counters(config)?;
         let health = HealthReporter::start(&counters, &platform).map_err(|e| thread_fatal("health", &e))?;
@@ -253,7 +248,6 @@ impl Node {
             archiver: ArchiverParts::open(config)?,
             segments_nice: segments_nice(config, are_workers_isolated),
         };
-        let bypass = parts.network.bypass();
         let pipeline = Pipeline::new(config, recovered, parts, worker_parts, &counters)?;
         pipeline.status.back_out.set_waker(sleeper.waker());
         if let Some(index) = options.restarter.back_out_after() {
@@ -276,9 +270,10 @@ impl Node {
             worker_threads.push((started.map_err(|e| thread_fatal(name, &e))?, is_awaited));
         }
         let has_feed = pipeline.agents.iter().any(|(name, _)| *name == AgentName::FeedServer);
-        let agents = pipeline.agents.into_iter().map(|(name, make)| match name {
-            AgentName::OrderEntry => (name, restricting_capabilities(make, bypass.clone())),
-            _ => (name, make),
+        let last_to_attach =
+            if config.cluster.bypass_interface.is_some() { AgentName::Consensus } else { AgentName::OrderEntry };
+        let agents = pipeline.agents.into_iter().map(|(name, make)| {
+            (name, if name == last_to_attach { restricting_capabilities(make, bypasses.clone()) } else { make })
         });
         let wakers = &pipeline.status.wakers;
         let agents = start_threads(config, agents.collect(), wakers, &pipeline.stop, &platform, &health)?;
@@ -510,14 +505,31 @@ pub fn setup_fatal(what: &'static str) -> impl Fn(std::io::Error) -> Fatal {
     move |e| Fatal::new(ExitCode::Setup, format!("{what}: {e}"))
 }
 
-/// Drops capabilities as soon as order entry has created its driver. It is the first agent of its
-/// thread, so the io_uring workers of the other agents do not inherit them.
-fn restricting_capabilities(order_entry: MakeAgent, bypass: Option<BypassRequests>) -> MakeAgent {
+/// Starts the reset watcher if any driver is to have kernel bypass, and returns their handles.
+fn start_reset_watcher(network: &Sockets, connections_max: u32) -> Vec<BypassRequests> {
+    // Peers come first, because the election waits for their resets.
+    let peers = network.peer_bypass().map(|it| (it, lockstep_cluster::PEER_CONNECTIONS_MAX));
+    let clients = network.bypass().map(|it| (it, connections_max + SPARE_CONNECTIONS));
+    let drivers = Vec::from_iter(peers.into_iter().chain(clients));
+    if !drivers.is_empty()
+        && let Err(error) = BypassRequests::start_reset_watcher(&drivers)
+    {
+        tracing::warn!(
+            %error,
+            "no reset watcher: if this process is killed, bypassed clients and peers notice it only at their next request or timeout"
+        );
+    }
+    drivers.into_iter().map(|(requests, _)| requests).collect()
+}
+
+/// Drops capabilities as soon as the agent has created its driver. That is before the thread's first duty cycle, so no
+/// io_uring worker inherits them.
+fn restricting_capabilities(agent: MakeAgent, bypasses: Vec<BypassRequests>) -> MakeAgent {
     Box::new(move || {
-        let order_entry = order_entry()?;
-        let attached = bypass.as_ref().and_then(BypassRequests::report);
-        capabilities::restrict(attached.map_or(Retain::Nothing, |_| Retain::Fallback));
-        Ok(order_entry)
+        let agent = agent()?;
+        let is_attached = bypasses.iter().any(|bypass| bypass.report().is_some());
+        capabilities::restrict(if is_attached { Retain::Fallback } else { Retain::Nothing });
+        Ok(agent)
     })
 }
 

@@ -145,6 +145,7 @@ impl<S: Storage> Pipeline<S> {
             queries: path.ends.queries,
             cluster,
             bypass: parts.network.bypass(),
+            peer_bypass: parts.network.peer_bypass(),
             server: worker_parts.admin,
             skips: Skips::new(unlogged),
             sleeper,

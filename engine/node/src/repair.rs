@@ -107,7 +107,7 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
             repairs: Arc::default(),
         };
         let driver = |limits: &_| {
-            let driver = parts.network.for_nodes().driver(limits);
+            let driver = parts.network.for_background().driver(limits);
             driver.map_err(|e| Fatal::new(ExitCode::Setup, format!("network driver: {e}")))
         };
         let peers = match &parts.cluster_key {

@@ -5,7 +5,7 @@ use crate::stage::MakeAgent;
 use lockstep_api::config::Config;
 use lockstep_cluster::keys::ClusterKeys;
 use lockstep_cluster::startup::{self, LogEnds, LogFiles, Prepared, SharedParts};
-use lockstep_cluster::{AdminRequester, Replica};
+use lockstep_cluster::{AdminRequester, DriverObserver, Replica};
 use lockstep_journal::storage::Storage;
 use lockstep_order_entry::Network;
 use lockstep_pipeline::consensus_agent::ConsensusParts;
@@ -50,7 +50,8 @@ pub fn build<S: Storage, N: Network + 'static>(
         let driver = network.driver(&limits);
         let driver = driver.map_err(|e| Fatal::new(ExitCode::Setup, format!("network driver: {e}")))?;
         let now = Now { monotonic_ns: platform.monotonic_ns() };
-        Ok(Box::new(consensus.into_agent(Replica::new(parts, driver, now)?)))
+        let observer = DriverObserver(Box::new(move |driver, now_ns| network.report_failures(driver, now_ns)));
+        Ok(Box::new(consensus.into_agent(Replica::new(parts, driver, observer, now)?)))
     });
     Ok(ReplicaAgent { agent, workers, requests })
 }

@@ -214,6 +214,6 @@ impl Out for Connections {
     }
 
     fn allow_bypass(&mut self, connection: ConnectionId, session: SessionId) {
-        Connections::allow_bypass(self, connection, session.0);
+        Connections::allow_bypass(self, connection, lockstep_net::BypassLabel::Session(session.0));
     }
 }

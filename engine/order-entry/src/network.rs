@@ -1,12 +1,15 @@
 //! The source of a node's connections: the host's sockets, or an in-memory network.
 
-use lockstep_api::config::{BypassChoice, DriverChoice, NetworkConfig};
+use lockstep_api::config::{AgentName, BypassChoice, Config, DriverChoice, GatewayConfig, Idle, NetworkConfig};
 use lockstep_net::{
-    DatagramSocket, Driver, DriverKind, Endpoint, Limits, MemoryDriver, MemoryNetwork, NetError, ReservedAddress,
+    BypassLabel, DatagramSocket, Driver, DriverKind, Endpoint, Limits, MemoryDriver, MemoryNetwork, NetError,
+    ReservedAddress,
 };
 use lockstep_runtime::counters::{Counter, CounterId, Counters};
-use lockstep_xdp::{BypassRequests, BypassSetup, BypassStats, HostDriver, XdpMode, nic_of, require_bypass};
-use std::fmt::Debug;
+use lockstep_xdp::{
+    BypassReport, BypassRequests, BypassSetup, BypassStats, HostDriver, Traffic, XdpMode, nic_of, require_bypass,
+};
+use std::fmt::{Debug, Display};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -25,9 +28,18 @@ pub trait Network: Send + Debug {
     /// Releases the reservation once the driver listens.
     fn release(&mut self);
 
-    /// The same network, for connections between nodes and for the feed. It has no kernel bypass.
+    /// The same network, for connections that no order waits for: those of the feed, and of a repair.
     #[must_use]
-    fn for_nodes(&self) -> Self;
+    fn for_background(&self) -> Self;
+
+    /// The same network, for the replica's connections to its peers. Call it once.
+    #[must_use]
+    fn for_peers(&mut self) -> Self
+    where
+        Self: Sized,
+    {
+        self.for_background()
+    }
 
     /// Creates the driver, on the thread that will poll it.
     ///
@@ -46,7 +58,12 @@ pub trait Network: Send + Debug {
         None
     }
 
-    /// Publishes the driver's bypass metrics, and logs its failed kernel fallbacks. Called in every duty cycle.
+    /// Like [`Self::bypass`], for the network of [`Self::for_peers`].
+    fn peer_bypass(&self) -> Option<BypassRequests> {
+        None
+    }
+
+    /// Publishes the driver's bypass metrics, and logs its failed kernel fallbacks. Cheap enough for every duty cycle.
     fn report_failures(&mut self, _driver: &Self::Driver, _now_ns: u64) {}
 
     /// Moves bypassed connections to the kernel before the driver is dropped, so that a failure is still reported.
@@ -56,10 +73,38 @@ pub trait Network: Send + Debug {
 /// Shortest time between two warnings about failed fallbacks. Each affected connection tries ten times a second.
 const FALLBACK_WARNING_INTERVAL_NS: u64 = 10_000_000_000;
 
-/// Reports failed kernel fallbacks to the metrics file and the event log.
+/// The metrics of kernel bypass. The drivers of a node's clients and peers share them, and run on one thread.
+#[derive(Debug)]
+struct BypassMetrics {
+    /// 1 if the bypass was requested but is unavailable.
+    refused: Counter,
+    /// The gauges of this driver's connections.
+    sessions: Option<Counter>,
+    links: Option<Counter>,
+    fallbacks: Counter,
+    fallbacks_failed: Counter,
+    /// This driver's share of the last two.
+    counted: (u64, u64),
+}
+
+impl BypassMetrics {
+    #[inline]
+    fn update(&mut self, stats: &BypassStats) {
+        if let Some(sessions) = &self.sessions {
+            sessions.set(stats.bypassed - stats.links);
+        }
+        if let Some(links) = &self.links {
+            links.set(stats.links);
+        }
+        let (returned, failed) = std::mem::replace(&mut self.counted, (stats.returned, stats.fallbacks_failed));
+        self.fallbacks.add(stats.returned - returned);
+        self.fallbacks_failed.add(stats.fallbacks_failed - failed);
+    }
+}
+
+/// Reports failed kernel fallbacks to the event log.
 #[derive(Debug, Default)]
 struct FallbackFailures {
-    counter: Option<Counter>,
     /// Number of failures that the warnings so far cover.
     logged: u64,
     next_warning_ns: u64,
@@ -68,14 +113,16 @@ struct FallbackFailures {
 impl FallbackFailures {
     #[cold]
     fn report(&mut self, stats: &BypassStats, now_ns: u64) {
-        if let Some(counter) = &self.counter {
-            counter.set(stats.fallbacks_failed);
-        }
         if now_ns >= self.next_warning_ns
-            && let Some((session, error)) = stats.last_failure
+            && let Some((label, error)) = stats.last_failure
         {
+            let (session, link) = match label {
+                BypassLabel::Session(session) => (Some(session), None),
+                BypassLabel::Link(link) => (None, Some(link)),
+            };
             tracing::warn!(
                 session,
+                link,
                 errno = error.errno,
                 %error,
                 failures = stats.fallbacks_failed - self.logged,
@@ -87,9 +134,20 @@ impl FallbackFailures {
     }
 }
 
+/// Which connections a driver has.
+#[derive(Debug)]
+enum Purpose {
+    /// A node's clients, with the sockets for its peers until the replica takes them.
+    Node(Option<Box<Sockets>>),
+    Peers,
+    /// A gateway's clients and its links, with the NIC of the links if it has been named.
+    Gateway(Option<String>),
+}
+
 /// The host's sockets.
 #[derive(Debug)]
 pub struct Sockets {
+    purpose: Purpose,
     kind: DriverKind,
     busy_poll: Duration,
     bypass: BypassChoice,
@@ -97,17 +155,47 @@ pub struct Sockets {
     interface: Option<String>,
     bypass_sessions_max: u32,
     requests: BypassRequests,
-    /// Counts starts at which the bypass was requested but unavailable.
-    refused: Option<Counter>,
-    /// The numbers of bypassed sessions and of fallbacks.
-    bypassed: Option<[Counter; 2]>,
+    peer_requests: Option<BypassRequests>,
+    metrics: Option<BypassMetrics>,
     fallback_failures: FallbackFailures,
     address: Option<SocketAddr>,
     reserved: Option<ReservedAddress>,
 }
 
 impl Sockets {
-    pub fn new(config: &NetworkConfig) -> Self {
+    /// `has_quick_close`: a second process ends this one's connections if it is killed.
+    pub fn of_node(config: &Config, has_quick_close: bool) -> Self {
+        let peers = Self::of_peers(config, has_quick_close);
+        Self {
+            peer_requests: peers.bypass(),
+            purpose: Purpose::Node(Some(Box::new(peers))),
+            ..Self::of_clients(&config.network)
+        }
+    }
+
+    pub fn of_gateway(config: &GatewayConfig) -> Self {
+        Self { purpose: Purpose::Gateway(config.gateway.bypass_interface.clone()), ..Self::of_clients(&config.network) }
+    }
+
+    /// With epoll, every idle duty cycle makes a system call. A parked thread has few of those. And without
+    /// `quick_close`, the kernel closes a killed process's io_uring sockets only after 15 to 20 ms, which would delay
+    /// the election by that long.
+    fn of_peers(config: &Config, has_quick_close: bool) -> Self {
+        let mut threads = config.threads.iter();
+        let parks = threads.any(|thread| thread.agents.contains(&AgentName::Consensus) && thread.idle == Idle::Park);
+        let clients = Self::of_clients(&config.network);
+        let interface = config.cluster.bypass_interface.clone();
+        Self {
+            purpose: Purpose::Peers,
+            busy_poll: if parks { Duration::ZERO } else { clients.busy_poll },
+            bypass: if interface.is_some() { BypassChoice::Auto } else { BypassChoice::Off },
+            interface,
+            bypass_sessions_max: u32::MAX,
+            ..Self::of_kernel(if parks || !has_quick_close { DriverKind::Epoll } else { clients.kind })
+        }
+    }
+
+    fn of_clients(config: &NetworkConfig) -> Self {
         Self {
             busy_poll: Duration::from_micros(config.busy_poll_us.into()),
             bypass: config.bypass,
@@ -120,14 +208,15 @@ impl Sockets {
     /// Sockets without kernel bypass.
     fn of_kernel(kind: DriverKind) -> Self {
         Self {
+            purpose: Purpose::Node(None),
             kind,
             busy_poll: Duration::ZERO,
             bypass: BypassChoice::Off,
             interface: None,
             bypass_sessions_max: 0,
             requests: BypassRequests::default(),
-            refused: None,
-            bypassed: None,
+            peer_requests: None,
+            metrics: None,
             fallback_failures: FallbackFailures::default(),
             address: None,
             reserved: None,
@@ -135,10 +224,22 @@ impl Sockets {
     }
 
     pub fn count(&mut self, counters: &Counters) {
-        self.refused = Some(counters.counter(CounterId::BypassRefused));
-        let ids = [CounterId::BypassSessions, CounterId::BypassFallbacks];
-        self.bypassed = Some(ids.map(|id| counters.counter(id)));
-        self.fallback_failures.counter = Some(counters.counter(CounterId::BypassFallbacksFailed));
+        let (has_sessions, has_links) = match &mut self.purpose {
+            Purpose::Node(peers) => {
+                peers.iter_mut().for_each(|peers| peers.count(counters));
+                (true, false)
+            }
+            Purpose::Peers => (false, true),
+            Purpose::Gateway(_) => (true, true),
+        };
+        self.metrics = Some(BypassMetrics {
+            refused: counters.counter(CounterId::BypassRefused),
+            sessions: has_sessions.then(|| counters.counter(CounterId::BypassSessions)),
+            links: has_links.then(|| counters.counter(CounterId::BypassLinks)),
+            fallbacks: counters.counter(CounterId::BypassFallbacks),
+            fallbacks_failed: counters.counter(CounterId::BypassFallbacksFailed),
+            counted: (0, 0),
+        });
     }
 
     /// Names the listen address without reserving it, for a driver that adopts its listener.
@@ -155,27 +256,54 @@ impl Sockets {
     }
 
     fn with_bypass(&self, limits: &Limits) -> Result<HostDriver, NetError> {
+        let is_for_peers = matches!(self.purpose, Purpose::Peers);
         let setup = BypassSetup {
-            nic: self.nic()?,
+            traffic: if is_for_peers { Traffic::Peers } else { Traffic::Clients },
             listen: self.address,
-            bypasses_all: false,
             bypassed_max: self.bypass_sessions_max,
             requests: self.requests.clone(),
+            ..BypassSetup::new(&self.nic()?)
         };
-        let driver = HostDriver::with_bypass(self.kind, limits, &setup)?;
-        if let Some(report) = driver.bypass_report() {
-            tracing::info!(
-                interface = report.nic.name,
-                native = report.mode == XdpMode::Native,
-                zero_copy = report.is_zero_copy,
-                "kernel bypass is on"
-            );
-            if let Some(error) = &report.native_refused {
-                let interface = &report.nic.name;
-                tracing::warn!(interface, error, "the NIC's driver refuses native XDP, so kernel bypass gains less");
+        let mut driver = HostDriver::with_bypass(self.kind, limits, &setup)?;
+        log_attachment(driver.bypass_report(), if is_for_peers { " for links to peers" } else { "" });
+        if let Purpose::Gateway(Some(interface)) = &self.purpose {
+            match driver.add_link_nic(interface) {
+                Ok(report) => log_attachment(report, " for links to the leader"),
+                Err(error) => self.log_refusal(&error, "links to the leader"),
             }
         }
         Ok(driver)
+    }
+
+    fn any_driver(&self, limits: &Limits) -> Result<HostDriver, NetError> {
+        if self.bypass == BypassChoice::Off {
+            return HostDriver::new(self.kind, limits);
+        }
+        match self.with_bypass(limits) {
+            Err(error) if self.bypass == BypassChoice::Auto => {
+                let is_for_peers = matches!(self.purpose, Purpose::Peers);
+                self.log_refusal(&error, if is_for_peers { "links to peers" } else { "clients' connections" });
+                HostDriver::new(self.kind, limits)
+            }
+            driver => driver,
+        }
+    }
+
+    fn log_refusal(&self, error: &dyn Display, connections: &str) {
+        tracing::warn!(%error, "no kernel bypass: {connections} use the kernel's TCP stack");
+        if let Some(metrics) = &self.metrics {
+            metrics.refused.set(1);
+        }
+    }
+}
+
+fn log_attachment(report: Option<BypassReport>, purpose: &str) {
+    let Some(report) = report else { return };
+    let interface = &report.nic.name;
+    let native = report.mode == XdpMode::Native;
+    tracing::info!(interface, native, zero_copy = report.is_zero_copy, "kernel bypass is on{purpose}");
+    if let Some(error) = &report.native_refused {
+        tracing::warn!(interface, error, "the NIC's driver refuses native XDP, so kernel bypass gains less");
     }
 }
 
@@ -203,10 +331,14 @@ impl Network for Sockets {
         self.reserved = None;
     }
 
-    /// Always epoll: when a process is killed, the kernel closes io_uring sockets only after 15 to
-    /// 20 ms, which would delay the election by that long.
-    fn for_nodes(&self) -> Self {
+    /// Always epoll, because these threads park.
+    fn for_background(&self) -> Self {
         Self::of_kernel(DriverKind::Epoll)
+    }
+
+    fn for_peers(&mut self) -> Self {
+        let Purpose::Node(peers) = &mut self.purpose else { unreachable!("only a node has peers") };
+        *peers.take().expect("a node has one replica")
     }
 
     fn driver(&mut self, limits: &Limits) -> Result<HostDriver, NetError> {
@@ -233,14 +365,17 @@ impl Network for Sockets {
         (self.bypass != BypassChoice::Off).then(|| self.requests.clone())
     }
 
+    fn peer_bypass(&self) -> Option<BypassRequests> {
+        self.peer_requests.clone()
+    }
+
     #[inline]
     fn report_failures(&mut self, driver: &HostDriver, now_ns: u64) {
         let Some(stats) = driver.bypass_stats() else {
             return;
         };
-        if let Some([sessions, fallbacks]) = &self.bypassed {
-            sessions.set(stats.bypassed);
-            fallbacks.set(stats.returned);
+        if let Some(metrics) = &mut self.metrics {
+            metrics.update(stats);
         }
         if stats.fallbacks_failed != self.fallback_failures.logged {
             self.fallback_failures.report(stats, now_ns);
@@ -251,24 +386,6 @@ impl Network for Sockets {
         driver.fall_back(None);
         // The last warning is exempt from the rate limit.
         self.report_failures(driver, u64::MAX);
-    }
-}
-
-impl Sockets {
-    fn any_driver(&self, limits: &Limits) -> Result<HostDriver, NetError> {
-        if self.bypass == BypassChoice::Off {
-            return HostDriver::new(self.kind, limits);
-        }
-        match self.with_bypass(limits) {
-            Err(error) if self.bypass == BypassChoice::Auto => {
-                tracing::warn!(%error, "no kernel bypass: all connections use the kernel's TCP stack");
-                if let Some(refused) = &self.refused {
-                    refused.add(1);
-                }
-                HostDriver::new(self.kind, limits)
-            }
-            driver => driver,
-        }
     }
 }
 
@@ -289,7 +406,7 @@ impl Network for MemoryHost {
 
     fn release(&mut self) {}
 
-    fn for_nodes(&self) -> Self {
+    fn for_background(&self) -> Self {
         self.clone()
     }
 
@@ -305,7 +422,6 @@ impl Network for MemoryHost {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_api::config::Config;
 
     /// No host has this NIC, so the bypass is unavailable even to root.
     fn sockets(bypass: &str) -> Sockets {
@@ -313,7 +429,7 @@ mod tests {
             "[data]\ndirectory = \"d\"\n[network]\nlisten = \"127.0.0.1:0\"\n\
              bypass = \"{bypass}\"\ninterface = \"lockstep-none\""
         );
-        Sockets::new(&Config::parse(&text).unwrap().network)
+        Sockets::of_node(&Config::parse(&text).unwrap(), false)
     }
 
     #[test]

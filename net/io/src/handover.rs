@@ -3,6 +3,7 @@
 //! Neither side may close, reset, read or write a live socket here, or call a handler. Callbacks that were due move
 //! with their connections, so the handler's own state can be saved between any two polls.
 
+use crate::connection::bypass_label::BypassLabel;
 use crate::connection::close_reason::CloseReason;
 use crate::connection::inbox::Inboxes;
 use crate::connection::released::{Released, Stage};
@@ -87,7 +88,10 @@ pub(crate) fn release_all<S>(
             wants_sendable: slot.wants_sendable || slot.due.sendable,
             peer_finished: slot.peer_finished,
             finish_reported: slot.finish_reported,
-            bypass_label: slot.bypass_label,
+            bypass_label: match slot.bypass_label {
+                Some(BypassLabel::Session(session)) => Some(session),
+                Some(BypassLabel::Link(_)) | None => None,
+            },
         });
     }
     connections.vacate_all();

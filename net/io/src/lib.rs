@@ -92,6 +92,7 @@ mod stats;
 mod transport;
 mod wait;
 
+pub use connection::bypass_label::BypassLabel;
 pub use connection::close_reason::CloseReason;
 pub use connection::id::{ConnectionId, ListenerId};
 pub use connection::released::{Released, Stage};
@@ -108,6 +109,7 @@ pub use handover::{Handover, Sockets};
 pub use kernel::endpoint::Endpoint;
 pub use kernel::host::{resolve, resolve_address};
 pub use kernel::unavailable::Unavailable;
+
 pub use limits::Limits;
 pub use memory::{DatagramStats, Link, MemoryDriver, MemoryListener, MemoryNetwork, MemoryStream};
 pub use polled::PolledDriver;

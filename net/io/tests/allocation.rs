@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use lockstep_net::probe;
 use lockstep_net::{Close, CloseReason, ConnectionId, Connections, Driver, DriverKind, Handler, Limits, ListenerId};
 use lockstep_testkit_base::process_allocations;
-use lockstep_xdp::{BypassRequests, BypassSetup, HostDriver};
+use lockstep_xdp::{BypassSetup, HostDriver};
 
 /// Echoes whole 16-byte frames. Pauses when the send buffer is full.
 ///
@@ -122,13 +122,7 @@ fn changes_of_data_path(limits: &Limits, kind: DriverKind) {
     const ROUNDS: usize = 20_000;
     const CHANGES: usize = 40;
     let wire = wire::Wire::new();
-    let setup = BypassSetup {
-        nic: wire::NIC.into(),
-        listen: None,
-        bypasses_all: true,
-        bypassed_max: u32::MAX,
-        requests: BypassRequests::default(),
-    };
+    let setup = BypassSetup { bypasses_all: true, ..BypassSetup::new(wire::NIC) };
     let mut driver = HostDriver::with_bypass(kind, limits, &setup).unwrap();
     let any = SocketAddr::new(wire::VENUE.parse().unwrap(), 0);
     let (_, address) = driver.listen(any, 16).unwrap();

@@ -24,6 +24,8 @@ pub(crate) struct Backoff {
     /// When user space took it. `None` while the kernel has it.
     taken_at: Option<u64>,
     strikes: u32,
+    /// Number of takeovers that failed since the last one, because bytes were in flight.
+    busy_attempts: u32,
     /// Number of consecutive takeovers without any ACK from the peer.
     unreached: u32,
 }
@@ -41,6 +43,7 @@ impl Backoff {
     /// User space has taken the connection.
     pub(crate) fn record_takeover(&mut self, now: u64) {
         self.taken_at = Some(now);
+        self.busy_attempts = 0;
     }
 
     /// Records a fallback, or a failed takeover.
@@ -66,7 +69,9 @@ impl Backoff {
             | FallbackReason::MicrosecondTimestamps
             | FallbackReason::Repair
             | FallbackReason::Mtu
-            | FallbackReason::Nat => {
+            | FallbackReason::Nat
+            | FallbackReason::PartialChecksum
+            | FallbackReason::Firewall => {
                 self.retry_at = NEVER;
                 return;
             }
@@ -76,11 +81,16 @@ impl Backoff {
                 return;
             }
             // The peer's next frame may trigger a takeover at once.
-            FallbackReason::Idle | FallbackReason::NextHop => {
+            FallbackReason::Idle | FallbackReason::NextHop | FallbackReason::NoVote => {
                 self.retry_at = now;
                 return;
             }
-            FallbackReason::Busy => 10 * MS,
+            // On a busy connection, several attempts often precede a takeover. They say nothing against the path.
+            FallbackReason::Busy => {
+                self.retry_at = now + ((10 * MS) << self.busy_attempts);
+                self.busy_attempts = (self.busy_attempts + 1).min(STRIKES_MAX);
+                return;
+            }
             FallbackReason::Gap | FallbackReason::Paused | FallbackReason::ZeroWindow => 100 * MS,
             _ => SECOND,
         };
@@ -158,6 +168,18 @@ mod tests {
         backoff.record_takeover(now);
         backoff.record_fallback(FallbackReason::RetransmissionTimeout, now);
         assert_eq!(backoff.retry_at - now, SECOND << STRIKES_MAX);
+    }
+
+    /// A link under load often has bytes in flight. That must not add a minute to the backoff after its next burst.
+    #[test]
+    fn attempts_with_bytes_in_flight_have_a_backoff_of_their_own() {
+        let mut backoff = Backoff::default();
+        let mut wait_after = |reason| {
+            backoff.record_fallback(reason, 0);
+            backoff.retry_at / MS
+        };
+        assert_eq!([FallbackReason::Busy; 8].map(&mut wait_after), [10, 20, 40, 80, 160, 320, 640, 640]);
+        assert_eq!(wait_after(FallbackReason::Heavy), 1_000);
     }
 
     /// Regression: responses went to a router that dropped them. Each attempt cost a client more

@@ -1,9 +1,11 @@
 //! A driver that puts the bypass in front of one of the kernel's drivers.
 
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::time::Duration;
 
 use crate::data_path::DataPath;
+use crate::data_path::attachment::Attachment;
 use crate::frame::FallbackReason;
 use crate::status::{BypassReport, BypassStats, PathStatus};
 use lockstep_net::lending::Lender;
@@ -80,7 +82,11 @@ impl<D: Lender> BypassDriver<D> {
     }
 
     pub(crate) fn report(&self) -> BypassReport {
-        self.data_path.report()
+        self.data_path.report.clone()
+    }
+
+    pub(crate) fn add_nic(&mut self, attachment: Rc<Attachment>) {
+        self.data_path.add_nic(attachment);
     }
 
     pub(crate) fn bypass_stats(&self) -> &BypassStats {

@@ -28,8 +28,10 @@ const TRIES_MAX: u32 = 27;
 const FIRST_TRIES_MAX: u32 = 4;
 /// How long an ACK may be delayed to piggyback on a response.
 const DELAYED_ACK_US: u64 = 1_000;
-/// Highest number of bytes that are unacknowledged or waiting.
-pub(crate) const QUEUED_BYTES_MAX: usize = 64 * 1024;
+/// Highest number of bytes in flight. There is no congestion control, so this must fit into the buffer of any switch.
+const IN_FLIGHT_BYTES_MAX: usize = 64 * 1024;
+/// From this retransmission on, our frames may be going to the wrong next hop. The first one is often spurious.
+const SUSPECT_TRIES: u32 = 2;
 /// A session sends at least a heartbeat every second. After a longer idle time the route may have
 /// changed.
 const IDLE_TIMEOUT_US: u64 = 10_000_000;
@@ -42,11 +44,31 @@ const LOSS_WAIT_US: u64 = 100_000;
 const RETRANSMISSION_BYTES_MAX: usize = 524;
 const NEVER: u64 = u64::MAX;
 
-/// The token bucket of a bypassed session: a burst, and a rate per millisecond. At higher
-/// throughput the kernel is as fast. Other sessions' packets wait behind a burst in the NIC's ring,
-/// so it must be short.
-const BURST_BYTES: u64 = 32 * 1024;
-const BYTES_PER_MS: u64 = 64 * 1024;
+/// How much a connection may transfer in user space. At higher throughput the kernel is as fast.
+#[derive(Copy, Clone, Eq, PartialEq, Debug)]
+pub(crate) struct FlowLimits {
+    /// The token bucket for both directions together.
+    burst_bytes: u64,
+    bytes_per_ms: u64,
+    /// Highest number of bytes that are unacknowledged or waiting.
+    pub(crate) queued_bytes_max: usize,
+    /// A received segment of this length, or as many unread bytes, prevent a takeover.
+    pub(crate) heavy_bytes_min: usize,
+}
+
+impl FlowLimits {
+    /// Other sessions' packets wait behind a burst in the NIC's ring, so it must be short. So are the requests of a
+    /// latency-sensitive session.
+    pub(crate) const CLIENT: Self =
+        Self { burst_bytes: 32 << 10, bytes_per_ms: 64 << 10, queued_bytes_max: 64 << 10, heavy_bytes_min: 1 << 10 };
+
+    /// The burst holds the batches of several thousand orders. The rate is twice that of 20,000 lone orders a second.
+    /// It is low, because with full batches the kernel's segmentation offload costs less than a frame for each 1,500
+    /// bytes.
+    pub(crate) const PEER: Self =
+        Self { burst_bytes: 1 << 20, bytes_per_ms: 32 << 10, queued_bytes_max: 1 << 20, heavy_bytes_min: usize::MAX };
+}
+
 /// A shorter frame of the peer counts as this many bytes, because each one takes a slot in the NIC's ring.
 const FRAME_BYTES_MIN: usize = 128;
 
@@ -111,6 +133,7 @@ pub(crate) struct Flow {
     /// When the next challenge ACK may be sent.
     challenge_ack_at: u64,
     received_at: u64,
+    limits: &'static FlowLimits,
     /// Number of bytes that it may still transfer, and when this was calculated.
     allowance: u64,
     allowance_at: u64,
@@ -169,11 +192,18 @@ impl Flow {
             has_seen_ack: false,
             challenge_ack_at: 0,
             received_at: now,
-            allowance: BURST_BYTES,
+            limits: &FlowLimits::CLIENT,
+            allowance: FlowLimits::CLIENT.burst_bytes,
             allowance_at: now,
             deferred_fallback: None,
             fall_back_by: NEVER,
         })
+    }
+
+    /// Replaces the limits of a client, with which a flow begins.
+    pub(crate) fn set_limits(&mut self, limits: &'static FlowLimits) {
+        self.limits = limits;
+        self.allowance = limits.burst_bytes;
     }
 
     /// The state with which the kernel can continue. The bytes from the front of the send buffer up to
@@ -398,8 +428,8 @@ impl Flow {
     /// Counts bytes, to recognise connections with much data.
     fn count(&mut self, bytes: usize, now: u64) {
         let bytes = bytes as u64;
-        let earned = (now - self.allowance_at) * BYTES_PER_MS / 1_000;
-        self.allowance = (self.allowance + earned).min(BURST_BYTES);
+        let earned = (now - self.allowance_at) * self.limits.bytes_per_ms / 1_000;
+        self.allowance = (self.allowance + earned).min(self.limits.burst_bytes);
         self.allowance_at = now;
         match self.allowance.checked_sub(bytes) {
             Some(left) => self.allowance = left,
@@ -419,7 +449,8 @@ impl Flow {
         let offset = self.cursor as usize;
         let waiting = queued - offset;
         let whole = if offset < self.in_flight() { self.retransmission_bytes_max() } else { self.payload_bytes_max };
-        let length = waiting.min((self.peer_window as usize).saturating_sub(offset)).min(whole);
+        let window = (self.peer_window as usize).min(IN_FLIGHT_BYTES_MAX);
+        let length = waiting.min(window.saturating_sub(offset)).min(whole);
         // Avoid the silly window syndrome: send no tiny segments into a nearly full window.
         let is_tiny = length < waiting.min(whole) && offset > 0;
         if length == 0 || is_tiny {
@@ -471,7 +502,7 @@ impl Flow {
         segment
     }
 
-    fn acknowledgement(&mut self, now: u64) -> Outgoing {
+    pub(crate) fn acknowledgement(&mut self, now: u64) -> Outgoing {
         Outgoing { header: self.header(self.send_next, 0, now), offset: 0, length: 0 }
     }
 
@@ -510,7 +541,7 @@ impl Flow {
 
     /// Returns whether the peer has sent no ACK for so long that our frames may not reach it.
     pub(crate) fn is_route_suspect(&self) -> bool {
-        self.tries >= FIRST_TRIES_MAX
+        self.tries >= SUSPECT_TRIES
     }
 
     /// Returns the reason for a deferred fallback, once that is due.

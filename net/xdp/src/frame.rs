@@ -65,6 +65,12 @@ pub enum FallbackReason {
     Full,
     /// The peer acknowledged nothing that user space sent.
     Unreachable,
+    /// A virtual NIC delivers the peer's packets with unfinished checksums.
+    PartialChecksum,
+    /// Connection tracking checks the sequence numbers of this link.
+    Firewall,
+    /// One of the link's two nodes has no vote.
+    NoVote,
 }
 
 impl FallbackReason {
@@ -75,11 +81,11 @@ impl FallbackReason {
             Self::OddFrame => "a malformed frame or IP options",
             Self::Fragment => "an IP fragment",
             Self::UnknownOption => "TCP timestamps differ from the handshake",
-            Self::Finish => "the client closed the connection",
-            Self::Reset => "the client reset the connection",
+            Self::Finish => "the other end closed the connection",
+            Self::Reset => "the other end reset the connection",
             Self::OddFlags => "urgent data or a congestion signal",
             Self::Gap => "a segment is missing",
-            Self::ZeroWindow => "the client advertised a zero window",
+            Self::ZeroWindow => "the other end advertised a zero window",
             Self::NextHop => "the next hop changed",
             Self::Loss => "frames were lost",
             Self::RetransmissionTimeout => "retransmissions timed out",
@@ -101,7 +107,10 @@ impl FallbackReason {
             Self::OtherNic => "it uses another NIC",
             Self::Ipv6 => "it uses IPv6",
             Self::Full => "network.bypass_sessions_max is reached",
-            Self::Unreachable => "no response reached the client",
+            Self::Unreachable => "the other end acknowledged nothing",
+            Self::PartialChecksum => "its packets come from this host, with unfinished checksums",
+            Self::Firewall => "a stateful firewall tracks it; set net.netfilter.nf_conntrack_tcp_be_liberal=1",
+            Self::NoVote => "only links between voters are bypassed",
         }
     }
 }
@@ -231,7 +240,10 @@ pub(crate) fn read(frame: &[u8], allows_partial_checksum: bool) -> Result<Segmen
     }
     let addresses = pseudo_sum(&ip[12..20], tcp.len());
     let is_finished = fold(sum(addresses, tcp)) == 0xffff;
-    let is_partial = allows_partial_checksum && u16_at(tcp, 16) == fold(addresses);
+    let is_partial = u16_at(tcp, 16) == fold(addresses);
+    if is_partial && !is_finished && !allows_partial_checksum {
+        return Err(Unusual::ForKernel(FallbackReason::PartialChecksum));
+    }
     let header = usize::from(tcp[12] >> 4) * 4;
     let (Some(options), true) = (tcp.get(TCP_BYTES..header), is_finished || is_partial) else {
         return Err(Unusual::Damaged);
@@ -579,7 +591,7 @@ pub(crate) mod tests {
         let length = frame.len() - 34;
         let partial = fold(pseudo_sum(&frame[26..34], length));
         frame[50..52].copy_from_slice(&partial.to_be_bytes());
-        assert_eq!(read(&frame, false), Err(Unusual::Damaged));
+        assert_eq!(read(&frame, false), Err(Unusual::ForKernel(FallbackReason::PartialChecksum)));
         assert_eq!(read(&frame, true).unwrap().payload, b"orders");
         finish_checksum(&mut frame);
         assert_eq!(frame, whole);

@@ -3,6 +3,7 @@
 use std::io;
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::OwnedFd;
+use std::rc::Rc;
 use std::time::Duration;
 
 use lockstep_net::{
@@ -11,9 +12,11 @@ use lockstep_net::{
 };
 
 use crate::data_path::DataPath;
+use crate::data_path::attachment::Attachment;
 use crate::driver::BypassDriver;
-use crate::preflight::require_bypass;
-use crate::setup::BypassSetup;
+use crate::error::BypassError;
+use crate::preflight::{require_bypass, require_link_bypass};
+use crate::setup::{BypassSetup, Traffic};
 use crate::status::{BypassReport, BypassStats, PathStatus};
 
 /// A driver for this host's network, with or without kernel bypass.
@@ -43,15 +46,43 @@ impl HostDriver {
     pub fn with_bypass(kind: DriverKind, limits: &Limits, setup: &BypassSetup) -> Result<Self, NetError> {
         // Attaching resets the link of some NICs, so invalid limits must fail first.
         limits.check()?;
-        require_bypass(&setup.nic, setup.listen)?;
-        let data_path = DataPath::new(setup, limits.connections_max)?;
-        let report = data_path.report();
+        let attachment = match setup.traffic {
+            Traffic::Clients => {
+                require_bypass(&setup.nic, setup.listen)?;
+                Attachment::new(&setup.nic, limits.connections_max).inspect(Attachment::offer_to_peers)?
+            }
+            Traffic::Peers => match Attachment::of_clients(&setup.nic) {
+                Some(shared) => shared,
+                None => attach_for_links(&setup.nic, limits)?,
+            },
+        };
+        let data_path = DataPath::new(setup, attachment, limits.connections_max)?;
+        let report = data_path.report.clone();
         let driver = match AnyDriver::new(kind, limits)? {
             AnyDriver::IoUring(driver) => Self::IoUringBypass(Box::new(BypassDriver::new(*driver, data_path))),
             AnyDriver::Epoll(driver) => Self::EpollBypass(Box::new(BypassDriver::new(*driver, data_path))),
         };
         setup.requests.set_report(report);
         Ok(driver)
+    }
+
+    /// Also bypasses the links that go through the NIC `name`, and returns how it is attached. Does nothing without
+    /// kernel bypass, or if the driver has this NIC already.
+    ///
+    /// # Errors
+    /// If the host does not allow it. The driver then works as before.
+    pub fn add_link_nic(&mut self, name: &str) -> Result<Option<BypassReport>, BypassError> {
+        if self.bypass_report().is_none_or(|report| report.nic.name == name) {
+            return Ok(None);
+        }
+        let attachment = attach_for_links(name, self.connections().limits())?;
+        let report = attachment.report();
+        match self {
+            Self::IoUringBypass(driver) => driver.add_nic(attachment),
+            Self::EpollBypass(driver) => driver.add_nic(attachment),
+            Self::Kernel(_) => unreachable!("it has a report"),
+        }
+        Ok(Some(report))
     }
 
     /// See [`AnyDriver::busy_poll`].
@@ -123,6 +154,11 @@ impl HostDriver {
             Self::Kernel(_) => None,
         }
     }
+}
+
+fn attach_for_links(nic: &str, limits: &Limits) -> Result<Rc<Attachment>, BypassError> {
+    require_link_bypass(nic)?;
+    Attachment::new(nic, limits.connections_max)
 }
 
 macro_rules! either {

@@ -3,6 +3,7 @@
 //!
 //! The entry point is [`HostDriver`], a [`lockstep_net::Driver`]. Read the modules in this order:
 //! - `data_path`: which connections are bypassed, and the duty cycle
+//! - `data_path::attachment`: the XDP program and the sockets on a NIC, which two data paths may share
 //! - `data_path::arrivals`: dispatches received frames
 //! - `data_path::path_switch`: takes connections from the kernel, and falls back
 //! - `flow`: TCP for the common case, as a pure state machine
@@ -16,8 +17,9 @@
 //! partly by running the data path once (`self_test`). `capture` copies frames for tcpdump. `loss` and `wire` are for
 //! benchmarks and tests.
 //!
-//! Bypass is optional and serves only order entry; replication always uses the kernel. `BypassDriver` wraps the
-//! `io_uring` or epoll driver behind the same interface, so its caller only names the connections that have logged in.
+//! Bypass is optional. It serves clients' sessions, a gateway's links to the leader, and the links between voters.
+//! `BypassDriver` wraps the `io_uring` or epoll driver behind the same interface, so its caller only names the
+//! connections that are authenticated.
 //! Whatever `flow` does not handle causes a *fallback*: the TCP state moves into a new kernel socket, and the packet is
 //! injected into the kernel's stack (decision 0035).
 //!
@@ -65,6 +67,6 @@ pub use kernel::tcp_repair::FallbackError;
 pub use loss::PacketLoss;
 pub use preflight::{PreflightFinding, PreflightStatus, require_bypass, run_preflight};
 pub use requests::{BypassCommand, BypassRequests, BypassView};
-pub use setup::BypassSetup;
+pub use setup::{BypassSetup, Traffic};
 pub use status::{BypassReport, BypassStats, PathStatus};
 pub use wire::VirtualWire;

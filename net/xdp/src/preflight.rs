@@ -18,6 +18,8 @@ use crate::kernel::queue::Sizes;
 use crate::kernel::tcp_repair::FallbackError;
 use crate::self_test::{self, Conntrack};
 
+const CONNECTION_TRACKING: &str = "connection tracking";
+
 /// How a property of the host suits the bypass.
 #[derive(Copy, Clone, Eq, PartialEq, Debug)]
 pub enum PreflightStatus {
@@ -80,7 +82,9 @@ pub fn run_preflight(name: &str, listen: Option<SocketAddr>) -> Vec<PreflightFin
         Err(error) => {
             let what = format!("{name}: {error}");
             let finding = PreflightFinding::new("nic", PreflightStatus::Impossible, what);
-            return vec![finding.with_remedy("set network.interface to a NIC that `ip link` lists")];
+            return vec![
+                finding.with_remedy("set network.interface or bypass_interface to a NIC that `ip link` lists"),
+            ];
         }
     };
     let link = netlink::link(nic.index).ok();
@@ -107,8 +111,21 @@ pub fn run_preflight(name: &str, listen: Option<SocketAddr>) -> Vec<PreflightFin
 /// [`BypassError::Impossible`].
 pub fn require_bypass(nic: &str, listen: Option<SocketAddr>) -> Result<(), BypassError> {
     await_detach(nic);
-    let findings = run_preflight(nic, listen).into_iter();
+    require(nic, run_preflight(nic, listen))
+}
+
+/// Like [`require_bypass`], for links. Connection tracking is checked for each link instead, because its ports are not
+/// known yet.
+pub(crate) fn require_link_bypass(nic: &str) -> Result<(), BypassError> {
+    await_detach(nic);
+    let mut findings = run_preflight(nic, None);
+    findings.retain(|finding| finding.name != CONNECTION_TRACKING);
+    require(nic, findings)
+}
+
+fn require(nic: &str, findings: Vec<PreflightFinding>) -> Result<(), BypassError> {
     let failures: Vec<_> = findings
+        .into_iter()
         .filter(|it| it.status == PreflightStatus::Impossible)
         .map(|it| format!("{}: {} ({})", it.name, it.what, it.remedy))
         .collect();
@@ -392,7 +409,7 @@ pub(crate) fn require_whole_packets(nic: &Nic, settings: &NicSettings, refused: 
 /// Conntrack does not see bypassed packets. After a fallback, their successors are outside the window that it expects,
 /// so a stateful firewall drops them and the session hangs.
 fn connection_tracking(conntrack: Conntrack, port: u16) -> PreflightFinding {
-    const NAME: &str = "connection tracking";
+    const NAME: &str = CONNECTION_TRACKING;
     const SYSCTL: &str = "sysctl -w net.netfilter.nf_conntrack_tcp_be_liberal=1";
     const EFFECT: &str = "a stateful firewall would drop a session's packets after a fallback";
     let good = |what| PreflightFinding::new(NAME, PreflightStatus::Good, what);

@@ -8,12 +8,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
+use lockstep_net::BypassLabel;
+
 use crate::capture::CAPTURE_BYTES;
 use crate::status::{BypassReport, BypassStats, PathStatus};
 use crate::watcher::ResetWatcher;
 
 /// The possible requests. A session is the number given to [`lockstep_net::Connections::allow_bypass`]; `None` means
-/// all, including those that log in later.
+/// all connections, including later ones.
 #[derive(Copy, Clone, Eq, PartialEq, Debug)]
 pub enum BypassCommand {
     /// Only returns the current state.
@@ -34,8 +36,8 @@ pub struct BypassView {
     pub stats: BypassStats,
     /// Number of received frames that were dropped because the venue was slow or a ring was full.
     pub frames_lost: u64,
-    /// The logged-in sessions, and their data paths.
-    pub sessions: Vec<(u32, PathStatus)>,
+    /// The logged-in sessions and the links, with their data paths.
+    pub connections: Vec<(BypassLabel, PathStatus)>,
     /// For [`BypassCommand::Capture`]: records of a pcap file, which begins with [`crate::pcap_header`].
     pub packets: Vec<u8>,
     /// Number of packets dropped since the last request because the capture buffer was full.
@@ -63,15 +65,15 @@ pub struct BypassRequests {
     shared: Arc<Shared>,
 }
 
-/// Highest number of sessions in a response.
-const SESSIONS_MAX: usize = 10_000;
+/// Highest number of connections in a response.
+const CONNECTIONS_MAX: usize = 10_000;
 const PAUSE: Duration = Duration::from_micros(50);
 
 impl BypassRequests {
     /// Submits a request to the driver. Only one thread may do so at a time: a request replaces the
     /// last one.
     pub fn put(&self, command: BypassCommand) {
-        let mut view = BypassView { sessions: Vec::with_capacity(SESSIONS_MAX), ..BypassView::default() };
+        let mut view = BypassView { connections: Vec::with_capacity(CONNECTIONS_MAX), ..BypassView::default() };
         if command == BypassCommand::Capture {
             // This touches the memory here, so that the driver's thread has no page faults.
             view.packets.resize(CAPTURE_BYTES, u8::MAX);
@@ -113,17 +115,20 @@ impl BypassRequests {
         }
     }
 
-    /// Forks a process that resets the bypassed connections when this one dies, for a driver with up to
-    /// `connections_max` connections. Without it, their clients notice a kill only at their next request or heartbeat.
+    /// Forks a process that resets the bypassed connections when this one dies. Without it, the other ends notice a
+    /// kill only at their next request, heartbeat or timeout. It serves each of `drivers` in turn: its handle, and its
+    /// highest number of connections.
     ///
-    /// Call it once, on the main thread, before the driver is created and while the process is still small: the fork
+    /// Call it once, on the main thread, before the drivers are created and while the process is still small: the fork
     /// makes all memory copy-on-write, so each existing page causes a page fault when it is next written.
     ///
     /// # Errors
     /// If the system refuses it, for example without `CAP_NET_RAW`.
-    pub fn start_reset_watcher(&self, connections_max: u32) -> io::Result<()> {
-        let watcher = ResetWatcher::start(connections_max)?;
-        let _ = self.shared.watcher.set(watcher);
+    pub fn start_reset_watcher(drivers: &[(Self, u32)]) -> io::Result<()> {
+        let watchers = ResetWatcher::start(&Vec::from_iter(drivers.iter().map(|(_, count)| *count)))?;
+        for ((requests, _), watcher) in drivers.iter().zip(watchers) {
+            let _ = requests.shared.watcher.set(watcher);
+        }
         Ok(())
     }
 

@@ -100,6 +100,11 @@ pub(crate) fn conntrack(venue: SocketAddr) -> Result<Conntrack, StepError> {
     })
 }
 
+/// Returns whether conntrack checks the sequence numbers of the connections that it tracks, or will once it is loaded.
+pub(crate) fn is_conntrack_strict() -> bool {
+    conntrack_value("tcp_be_liberal").is_none_or(|liberal| liberal == 0)
+}
+
 /// The sysctl `net.netfilter.nf_conntrack_NAME` of this network namespace. `None` if conntrack is not loaded.
 fn conntrack_value(name: &str) -> Option<u64> {
     let path = format!("/proc/sys/net/netfilter/nf_conntrack_{name}");

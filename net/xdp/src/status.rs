@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use lockstep_net::BypassLabel;
+
 use crate::frame::FallbackReason;
 use crate::kernel::bpf::XdpMode;
 use crate::kernel::nic::Nic;
@@ -27,8 +29,6 @@ pub struct BypassReport {
     pub native_refused: Option<String>,
     /// True if the NIC itself reads and writes our frames (zero copy).
     pub is_zero_copy: bool,
-    /// Number of received frames that were dropped because the venue was slow or a ring was full.
-    pub lost: u64,
 }
 
 impl fmt::Display for BypassReport {
@@ -49,14 +49,18 @@ impl fmt::Display for BypassReport {
 pub struct BypassStats {
     /// Number of connections that are bypassed now.
     pub bypassed: u64,
+    /// How many of them are links. The others are sessions.
+    pub links: u64,
     /// How often user space took a connection.
     pub taken: u64,
     /// Number of successful fallbacks to the kernel.
     pub returned: u64,
+    /// Number of connections that the other end has reset in user space. They need no fallback.
+    pub reset: u64,
     /// Number of failed attempts to fall back. A connection tries again every 100 ms until it ends.
     pub fallbacks_failed: u64,
     /// The label of the connection whose fallback failed last, and the cause.
-    pub last_failure: Option<(u32, FallbackError)>,
+    pub last_failure: Option<(BypassLabel, FallbackError)>,
     /// Number of frames received in user space.
     pub frames_received: u64,
     /// Number of frames sent from user space.

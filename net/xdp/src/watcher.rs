@@ -58,7 +58,7 @@ struct Record {
 }
 const _: () = assert!(size_of::<Record>() == 64);
 
-/// The venue's end of the watcher: one record for each connection slot. The default has no watcher, and ignores all
+/// A driver's end of the watcher: one record for each connection slot. The default has no watcher, and ignores all
 /// calls.
 #[derive(Copy, Clone, Debug, Default)]
 pub(crate) struct ResetWatcher {
@@ -66,8 +66,8 @@ pub(crate) struct ResetWatcher {
 }
 
 impl ResetWatcher {
-    /// Forks the watcher. See [`crate::BypassRequests::start_reset_watcher`].
-    pub(crate) fn start(connections_max: u32) -> io::Result<Self> {
+    /// Forks the watcher, and returns an end for each driver. See [`crate::BypassRequests::start_reset_watcher`].
+    pub(crate) fn start(connections_max: &[u32]) -> io::Result<Vec<Self>> {
         if std::process::id() == 1 {
             return Err(io::Error::other(
                 "the venue is process 1 of its container, so the watcher would die with it; use an init process, such as `docker run --init`",
@@ -80,23 +80,25 @@ impl ResetWatcher {
         Self::watch_this_thread(connections_max)
     }
 
-    fn watch_this_thread(connections_max: u32) -> io::Result<Self> {
+    fn watch_this_thread(connections_max: &[u32]) -> io::Result<Vec<Self>> {
         let failed = |what: &'static str| {
             move |error: io::Error| io::Error::new(error.kind(), format!("cannot {what}: {error}"))
         };
         let socket = packet_socket().map_err(failed("open an AF_PACKET socket (needs CAP_NET_RAW)"))?;
-        let count = connections_max as usize;
-        let records = map_shared::<Record>(count).map_err(failed("map shared memory"))?;
-        // SAFETY: `count` records that are never unmapped. Zero bytes are a valid record, and all its fields are
-        // atomic.
-        let records = unsafe { slice::from_raw_parts(records, count) };
+        let mut drivers = Vec::new();
+        for count in connections_max.iter().map(|&count| count as usize) {
+            let records = map_shared::<Record>(count).map_err(failed("map shared memory"))?;
+            // SAFETY: `count` records that are never unmapped. Zero bytes are a valid record, and all its fields are
+            // atomic.
+            drivers.push(Self { records: unsafe { slice::from_raw_parts(records, count) } });
+        }
         let alive = locked_mutex().map_err(failed("lock a robust mutex"))?;
         // SAFETY: the child runs only `watch`, which neither allocates nor takes a lock that another thread may have
         // held.
         match unsafe { libc::fork() } {
             -1 => Err(failed("fork")(io::Error::last_os_error())),
-            0 => watch(alive, records, socket.as_raw_fd()),
-            _ => Ok(Self { records }),
+            0 => watch(alive, &drivers, socket.as_raw_fd()),
+            _ => Ok(drivers),
         }
     }
 
@@ -147,7 +149,7 @@ impl Record {
 }
 
 /// The watcher's process.
-fn watch(alive: *mut libc::pthread_mutex_t, records: &[Record], socket: RawFd) -> ! {
+fn watch(alive: *mut libc::pthread_mutex_t, drivers: &[ResetWatcher], socket: RawFd) -> ! {
     isolate(socket);
     // SAFETY: an initialised mutex that is never unmapped.
     if unsafe { libc::pthread_mutex_lock(alive) } == libc::EOWNERDEAD {
@@ -155,9 +157,11 @@ fn watch(alive: *mut libc::pthread_mutex_t, records: &[Record], socket: RawFd) -
         // are still in flight, and the last one replaces a lost RST.
         let passes: [fn(&Record) -> &AtomicU32; 4] =
             [|record| &record.next, |record| &record.unacknowledged, |record| &record.flushed, |record| &record.next];
-        for sequence in passes {
-            for record in records {
-                send_reset(socket, record, sequence(record));
+        for driver in drivers {
+            for sequence in passes {
+                for record in driver.records {
+                    send_reset(socket, record, sequence(record));
+                }
             }
         }
     }
@@ -301,7 +305,7 @@ mod tests {
             (client, server, route, sequences)
         });
         let venue = || {
-            let watcher = ResetWatcher::watch_this_thread(4).unwrap();
+            let watcher = ResetWatcher::watch_this_thread(&[1, 4]).unwrap()[1];
             for (index, (.., route, sequences)) in (0..).zip(&connections) {
                 watcher.record(index, nic.index, route, *sequences);
             }
@@ -320,7 +324,7 @@ mod tests {
 
     #[test]
     fn a_thread_that_can_end_before_its_process_cannot_start_a_watcher() {
-        let started = std::thread::spawn(|| ResetWatcher::start(1)).join();
+        let started = std::thread::spawn(|| ResetWatcher::start(&[1])).join();
         let error = started.unwrap().unwrap_err();
         assert!(error.to_string().contains("main thread"), "{error}");
     }

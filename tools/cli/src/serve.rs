@@ -183,6 +183,7 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
     let options = NodeOptions {
         allocation_count: Some(lockstep_runtime::allocation::count),
         accept_clock: arguments.accept_clock,
+        has_quick_close: matches!(quick_close, Some(Ok(_))),
         report: event_log::print,
         restarter: restarter.clone(),
     };

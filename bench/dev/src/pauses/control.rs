@@ -39,7 +39,7 @@ pub fn context(
         queries: EngineQueries::new(ends.queries, steps.clone()),
         submitter: Submitter::new(ends.operator, ends.results, Arc::default(), steps.clone(), Arc::clone(&ends.status)),
         schedule: Schedule::new(config.day.clone(), None, 0, Arc::clone(&platform)),
-        bypass: BypassControl { requests: None, steps, captured_at_ns: 0 },
+        bypass: BypassControl { clients: None, peers: None, steps, captured_at_ns: 0 },
         refusals: Bucket::new(REFUSALS_BURST, REFUSALS_PERIOD_NS),
         restarts: Restarts::new(None),
         space: ends.space,

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// A driver with kernel bypass for all its connections.
 pub fn driver(nic: &str) -> Result<HostDriver, NetError> {
     let requests = BypassRequests::default();
-    let setup = BypassSetup { nic: nic.to_owned(), listen: None, bypasses_all: true, bypassed_max: u32::MAX, requests };
+    let setup = BypassSetup { bypasses_all: true, requests, ..BypassSetup::new(nic) };
     HostDriver::with_bypass(DriverKind::Auto, &Limits { connections_max: 16, ..Limits::default() }, &setup)
 }
 

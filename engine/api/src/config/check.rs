@@ -1,7 +1,8 @@
 //! Validation of a node's settings: each section, and the constraints between them.
 
+use super::error::SettingError;
 use super::node::threads;
-use super::{Config, Invalid};
+use super::{AgentName, Config, Invalid};
 
 impl Config {
     /// A warning if clients are redirected to an IP address on which this node does not listen. That is no error,
@@ -26,6 +27,12 @@ impl Config {
         self.capacity.check()?;
         self.network.check()?;
         self.cluster.check(self.acknowledge.policy)?;
+        let are_apart = |thread: &threads::ThreadConfig| {
+            thread.agents.contains(&AgentName::OrderEntry) != thread.agents.contains(&AgentName::Consensus)
+        };
+        if self.cluster.bypass_interface.is_some() && self.threads.iter().any(are_apart) {
+            return Err(SettingError::BypassOnTwoThreads.into());
+        }
         if let Some(feed) = &self.feed {
             let peers = self.cluster.listen.or_else(|| self.cluster.this_node()?.address.socket_addr());
             let mut taken = vec![("network.listen", self.network.listen)];

@@ -126,6 +126,12 @@ pub enum SettingError {
     BypassWithoutIpv4,
     #[error("network.bypass_sessions_max must be above 0; to disable kernel bypass, set network.bypass = \"off\"")]
     NoBypassSessions,
+    #[error("cluster.bypass_interface is set, but this node has no peers; for clients, set network.bypass")]
+    BypassWithoutPeers,
+    #[error("cluster.bypass_interface needs the agents order_entry and consensus in the same [[thread]]")]
+    BypassOnTwoThreads,
+    #[error("gateway.bypass_interface needs kernel bypass; set network.bypass = \"auto\"")]
+    LinkBypassAlone,
     #[error("network.send_buffer_bytes = {size}: must be at least 16KiB")]
     SendBufferTooSmall { size: String },
     #[error("seed.features: {name:?} is not a feature that is on or off; choose from {flags}")]

@@ -66,6 +66,10 @@ pub struct RelayConfig {
     /// not read.
     #[serde(default = "defaults::request_buffer_bytes", with = "Bytes")]
     pub request_buffer_bytes: u32,
+    /// The NIC through which the gateway reaches the nodes, if it is not the clients' NIC. With `network.bypass`, the
+    /// links to the leader are then bypassed on it too, if the host supports that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bypass_interface: Option<String>,
 }
 
 /// The thread that relays all connections of a gateway.
@@ -205,6 +209,9 @@ impl GatewayConfig {
         self.network.check()?;
         self.monitor.check()?;
         validate::range("thread.nice", self.thread.nice.unwrap_or(0), -20..=19)?;
+        if self.gateway.bypass_interface.is_some() && self.network.bypass == super::BypassChoice::Off {
+            return Err(SettingError::LinkBypassAlone);
+        }
         self.gateway.check()
     }
 }

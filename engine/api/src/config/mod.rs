@@ -161,6 +161,11 @@ impl Config {
         node::threads::running(&self.threads, self.feed.is_some())
     }
 
+    /// Returns whether clients or peers are to have kernel bypass.
+    pub fn wants_bypass(&self) -> bool {
+        self.network.bypass != BypassChoice::Off || self.cluster.bypass_interface.is_some()
+    }
+
     /// The cores to which a `[[thread]]` is pinned, in the order of the file.
     pub fn pinned_cores(&self) -> Vec<u32> {
         self.threads.iter().filter_map(|it| it.core).collect()

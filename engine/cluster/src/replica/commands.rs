@@ -155,7 +155,7 @@ impl<D: Driver> Replica<D> {
             AdminRequest::Status => AdminResponse::Status(Box::new(ClusterStatus {
                 is_bootstrapping: self.is_bootstrapping(),
                 consensus: self.log.raft.status(),
-                links: self.peers.links(),
+                links: self.peers.links(&mut self.driver),
                 keys: self.peers.accepted_keys(),
                 gateway_keys: self.peers.gateway_keys().to_vec(),
                 successor: self.log.raft.best_successor(),

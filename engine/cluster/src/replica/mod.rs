@@ -54,6 +54,7 @@ pub struct Replica<D> {
     peers: Peers,
     addresses: AddressBook,
     driver: D,
+    observer: DriverObserver<D>,
     /// The longest sleep, so that heartbeats and elections are on time.
     park_max: Duration,
     persistence: Persistence,
@@ -66,6 +67,16 @@ pub struct Replica<D> {
     repairs: repairs::RepairState,
     admin: AdminLink,
     host: Host,
+}
+
+/// Publishes a driver's metrics. It is called with the monotonic time in ns, about once a millisecond.
+pub struct DriverObserver<D>(pub Box<ObserveFn<D>>);
+type ObserveFn<D> = dyn FnMut(&D, u64);
+
+impl<D> std::fmt::Debug for DriverObserver<D> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("DriverObserver")
+    }
 }
 
 /// Creates the Raft node from the recovered log, and gives it the evidence of data loss that the hard state has.
@@ -93,7 +104,7 @@ fn restore_raft(parts: &ReplicaParts, seed: u64, now: Now) -> RaftNode {
 
 impl<D: Driver> Replica<D> {
     /// Call it on the thread that will run the replica.
-    pub fn new(parts: ReplicaParts, mut driver: D, now: Now) -> Result<Self, Fatal> {
+    pub fn new(parts: ReplicaParts, mut driver: D, observer: DriverObserver<D>, now: Now) -> Result<Self, Fatal> {
         let setup =
             |what: &str, e: &dyn std::fmt::Display| Fatal::new(ExitCode::Setup, format!("cluster: {what}: {e}"));
         let config = parts.config;
@@ -154,6 +165,7 @@ impl<D: Driver> Replica<D> {
             .with_election_timeout(config.election_timeout_ns),
             addresses: parts.addresses,
             driver,
+            observer,
             park_max: Duration::from_nanos(config.heartbeat_ns / 4),
             persistence: parts.persistence,
             membership: parts.membership,
@@ -171,8 +183,8 @@ impl<D: Driver> Replica<D> {
 
     /// Sends Raft messages and their batches, and with them the reports that are due. Returns the amount of work.
     ///
-    /// A commit waits only for the voters. So their appends precede the reports, and leave before any work is done for a
-    /// standby or a learner.
+    /// A commit waits only for the voters. So their appends precede the reports, and leave before any work is done for
+    /// a standby or a learner.
     fn send(&mut self, now: Now) -> usize {
         let connections = self.driver.connections();
         let mut has_messages = false;
@@ -212,17 +224,19 @@ impl<D: Driver> Replica<D> {
         self.driver.poll(&mut Callbacks { peers: &mut self.peers, log: Some(&mut self.log) })
     }
 
-    /// Gives Raft the state of the connections, and adapts their rates.
-    fn check_links(&mut self) {
+    /// Gives Raft the state of the connections, and adapts their rates and data paths.
+    fn check_links(&mut self, now: Now) {
         let raft = &mut self.log.raft;
         raft.set_round_trips(self.peers.round_trips());
         self.peers.without_waiting_appends().for_each(|node| raft.handle_appends_sent(node));
         self.host.status.voters_timeout_ns.store(raft.voters_timeout_ns(), Ordering::Relaxed);
         self.peers.pace_learners(&self.log, self.driver.connections());
+        self.peers.choose_bypassed_links(self.node, &self.log, self.driver.connections());
+        (self.observer.0)(&self.driver, now.monotonic_ns);
     }
 
     fn check_health(&mut self, now: Now) -> Result<(), Fatal> {
-        self.check_links();
+        self.check_links(now);
         self.update_timeline_rank();
         self.update_loss_evidence(now.monotonic_ns);
         self.check_missed_timeline();

@@ -12,6 +12,7 @@
 //! | `rotation` | moves connections to another cluster key, and retires the old one |
 //! | `probe` | checks that a peer is alive |
 //! | `round_trip` | measures the delay to each peer |
+//! | `bypass` | chooses the links that may bypass the kernel |
 //! | `pacing` | limits the rate at which a node without a vote catches up |
 //! | `status` | counters, errors and the view for `cluster status` |
 //!
@@ -43,6 +44,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 
 mod authenticate;
+mod bypass;
 mod connect;
 mod fetch;
 mod frames;
@@ -93,6 +95,9 @@ pub const SPARE_CONNECTIONS: u32 = 4 * UNAUTHENTICATED_MAX as u32;
 const BUDGET_BYTES: u32 = 256 << 10;
 /// The maximum number of peers, including former members since this process started.
 pub const PEERS_MAX: usize = 64;
+
+/// The most connections that the driver for peers can have.
+pub const PEER_CONNECTIONS_MAX: u32 = 2 * PEERS_MAX as u32 + SPARE_CONNECTIONS;
 
 /// The log that Raft messages go to. A node that repairs its files before it starts has none, and drops them.
 pub type MaybeLog<'a> = Option<&'a mut ReplicatedLog>;

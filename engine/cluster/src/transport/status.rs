@@ -5,6 +5,7 @@ use crate::handshake::HandshakeError;
 use crate::keys::{Fingerprint, Fingerprints};
 use crate::protocol::channel::Channel;
 use crate::protocol::release::BuildVersion;
+use lockstep_net::Driver;
 use lockstep_raft::NodeId;
 use lockstep_record::command::ReportMember;
 use lockstep_runtime::counters::{Counter, CounterId, Counters, PeerGauges};
@@ -26,6 +27,8 @@ pub struct LinkStatus {
     pub last_error: Option<HandshakeError>,
     /// `None` while the connection is down.
     pub is_encrypted: Option<bool>,
+    /// `bypass`, or the name of the kernel's driver. `None` while the connection is down.
+    pub data_path: Option<&'static str>,
     /// The protocol version of the connection, while it is up.
     pub protocol: Option<u8>,
     /// The key that has authenticated the connection.
@@ -132,7 +135,9 @@ impl Peers {
     }
 
     /// The connections, for `cluster status`.
-    pub fn links(&self) -> Vec<LinkStatus> {
+    pub fn links(&self, driver: &mut impl Driver) -> Vec<LinkStatus> {
+        let (name, connections) = (driver.name(), driver.connections());
+        let data_path = |id| if connections.is_bypassed(id) { "bypass" } else { name };
         let to_status = |peer: &Peer| LinkStatus {
             node: peer.node,
             is_up: peer.is_up,
@@ -141,6 +146,7 @@ impl Peers {
             report: peer.report,
             last_error: self.last_error_of(peer),
             is_encrypted: peer.channel.as_ref().map(Channel::is_encrypted),
+            data_path: peer.connection.filter(|_| peer.is_up).map(data_path),
             protocol: peer.channel.as_ref().map(Channel::version),
             key: peer.keys.map(|keys| keys.used),
             accepted_keys: peer.keys.and_then(|keys| keys.theirs).unwrap_or_default(),

@@ -8,7 +8,7 @@
 
 use super::{Client, Ending, NO_LEADER, Phase, RESERVE_BYTES};
 use crate::context::{Context, Nonce, Topic};
-use lockstep_net::{Close, ConnectionId, Connections};
+use lockstep_net::{BypassLabel, Close, ConnectionId, Connections};
 use lockstep_record::ResumeRefusal;
 use lockstep_wire::link::{self, GatewayPacket, LinkError, NodePacket, Refusal, Request, kind};
 use lockstep_wire::soup::{self, Frame, ServerPacket, ServerSession, packet_type, reject_code};
@@ -259,10 +259,18 @@ impl Client {
         if let Some(socket) = self.socket {
             net.resume(socket);
             if let Some(session) = session {
-                net.allow_bypass(socket, session);
+                net.allow_bypass(socket, BypassLabel::Session(session));
             }
         }
+        self.allow_link_bypass(net);
         Ok(())
+    }
+
+    /// Makes the open link of a trading client eligible for kernel bypass.
+    pub fn allow_link_bypass(&self, net: &mut Connections) {
+        if let (Stage::Open(id), Phase::Trading { session, .. }) = (self.link.stage, &self.phase) {
+            net.allow_bypass(id, BypassLabel::Link((*session).into()));
+        }
     }
 
     fn handle_resumed(&mut self, id: ConnectionId, applied: u64, cx: &mut Context, net: &mut Connections) {
@@ -270,6 +278,7 @@ impl Client {
             return self.end_inconsistent(cx, net);
         }
         self.link.stage = Stage::Open(id);
+        self.allow_link_bypass(net);
         cx.stats.resumes += 1;
         cx.stats.requests_resent += self.requests.count();
         if let Some(paused_ns) = self.paused_ns {

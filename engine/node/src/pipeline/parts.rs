@@ -106,7 +106,7 @@ impl<N: Network> Parts<N> {
     pub(super) fn for_peers(&mut self) -> Result<(SharedPlatform, N, ClusterKeys), Fatal> {
         let missing = || Fatal::new(ExitCode::Configuration, "a cluster node needs `cluster.key_file`");
         let key = self.cluster_key.clone().ok_or_else(missing)?;
-        Ok((Arc::clone(&self.platform), self.network.for_nodes(), key))
+        Ok((Arc::clone(&self.platform), self.network.for_peers(), key))
     }
 
     /// Refuses a wrong clock before anything is written with it.

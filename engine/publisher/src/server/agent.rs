@@ -38,7 +38,7 @@ pub struct FeedServerSetup<S: Storage, N> {
     pub config: FeedConfig,
     /// `cluster.partition`.
     pub partition: u8,
-    /// Its sockets are always the kernel's: the agent uses [`Network::for_nodes`].
+    /// Its sockets are always the kernel's: the agent uses [`Network::for_background`].
     pub network: N,
     pub store: LiveReader<S>,
     pub shared: Arc<Shared>,
@@ -76,7 +76,7 @@ impl<S: Storage, N: Network> FeedServerAgent<S, N> {
     /// An address cannot be bound, or the driver cannot be created. The message names the key.
     pub fn new(setup: FeedServerSetup<S, N>, counters: &Counters) -> Result<Self, Fatal> {
         let config = &setup.config;
-        let mut network = setup.network.for_nodes();
+        let mut network = setup.network.for_background();
         let mut driver = network
             .driver(&limits(config))
             .map_err(|error| Fatal::new(ExitCode::Setup, format!("feed server: {error}")))?;

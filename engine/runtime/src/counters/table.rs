@@ -266,6 +266,7 @@ metrics! {
     // Kernel bypass
     BypassRefused = 18, "bypass_unavailable", GAUGE, "1 if kernel bypass is configured but this host does not allow it";
     BypassSessions = 240, "bypass_sessions", OPTIONAL, "Sessions that bypass the kernel now; while kernel bypass is on";
+    BypassLinks = 242, "bypass_links", OPTIONAL, "Links that bypass the kernel now: a node's to its peers, or a gateway's to the leader; while that is on";
     BypassFallbacks = 241, "bypass_fallbacks_total", COUNTER, "Times a bypassed connection fell back to the kernel";
     BypassFallbacksFailed = 29, "bypass_fallback_failures_total", COUNTER, "Failed attempts of bypassed connections to fall back to the kernel";
     // Sequencer and engine

@@ -2,6 +2,7 @@
 //!
 //! Nothing here touches a socket. `connections` holds the table of all of them.
 
+pub(crate) mod bypass_label;
 pub(crate) mod close_reason;
 pub(crate) mod closing;
 pub(crate) mod id;

@@ -28,7 +28,7 @@ pub struct Released<S> {
     pub peer_finished: bool,
     /// The handler has got `peer_finished`.
     pub finish_reported: bool,
-    /// See [`crate::Connections::allow_bypass`].
+    /// The session, if [`crate::Connections::allow_bypass`] has named one. A link must be allowed again.
     pub bypass_label: Option<u32>,
 }
 

@@ -59,8 +59,8 @@ pub(crate) struct Slot {
     pub(crate) connect_error: io::ErrorKind,
     /// True if user space serves the connection or is about to take it. The driver then does not use its socket.
     pub(crate) lent: bool,
-    /// Set if the connection is eligible for kernel bypass, here or in a driver that adopts it.
-    pub(crate) bypass_label: Option<u32>,
+    /// Set if the connection is eligible for kernel bypass. A session also is in a driver that adopts it.
+    pub(crate) bypass_label: Option<super::bypass_label::BypassLabel>,
     pub(crate) closes_by: Option<Duration>,
     pub(crate) closing_previous: u32,
     pub(crate) closing_next: u32,

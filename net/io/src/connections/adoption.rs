@@ -98,8 +98,8 @@ impl Connections {
         let index = connection.id.slot();
         self.offer_later(index);
         self.opened(index);
-        if let Some(label) = connection.bypass_label {
-            self.allow_bypass(connection.id, label);
+        if let Some(session) = connection.bypass_label {
+            self.allow_bypass(connection.id, super::BypassLabel::Session(session));
         }
         if connection.wants_sendable && connection.unsent.len() <= self.out.piece_bytes() / 2 {
             self.slot_mut(index).due.sendable = true;

@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use std::ops::Range;
 
 use crate::clock::Clock;
+use crate::connection::bypass_label::BypassLabel;
 use crate::connection::close_reason::CloseReason;
 use crate::connection::closing::ClosingList;
 use crate::connection::id::{ConnectionId, ListenerId};
@@ -55,8 +56,8 @@ struct Lent {
     is_for_all: bool,
     /// Like `Connections::dirty`, for lent connections.
     dirty: Vec<u32>,
-    /// Connections that may be lent, with their labels.
-    eligible: Vec<(u32, u32)>,
+    /// Connections that have become eligible.
+    eligible: Vec<u32>,
 }
 
 /// The connections of one driver: send, pause, resume, close. A request for a stale or closing connection does nothing.
@@ -238,15 +239,27 @@ impl Connections {
         self.accepts.hold(is_held);
     }
 
-    /// Makes the connection eligible for kernel bypass, if that is on. `label` identifies it to the
-    /// venue. Call it once for each connection.
-    pub fn allow_bypass(&mut self, connection: ConnectionId, label: u32) {
-        if let Some(index) = self.find(connection) {
-            self.slot_mut(index).bypass_label = Some(label);
-            if self.lent.is_on {
-                self.lent.eligible.push((index, label));
-            }
+    /// Makes the connection eligible for kernel bypass, if that is on. Its label must never change.
+    pub fn allow_bypass(&mut self, connection: ConnectionId, label: BypassLabel) {
+        if let Some(index) = self.find(connection)
+            && self.slot_mut(index).bypass_label.replace(label).is_none()
+            && self.lent.is_on
+        {
+            self.lent.eligible.push(index);
         }
+    }
+
+    /// Undoes [`Self::allow_bypass`] for a link. It returns to the kernel within a few milliseconds.
+    pub fn forbid_bypass(&mut self, connection: ConnectionId) {
+        if let Some(index) = self.find(connection) {
+            self.slot_mut(index).bypass_label = None;
+        }
+    }
+
+    /// Returns whether user space serves the connection, or is just taking it from the kernel.
+    #[must_use]
+    pub fn is_bypassed(&self, connection: ConnectionId) -> bool {
+        self.find(connection).is_some_and(|index| self.slot(index).lent)
     }
 
     /// Ends the connection. Nothing more is received from it, and `closed` is called when it is gone.
@@ -503,7 +516,7 @@ impl Connections {
     /// Records that a connection is open.
     pub(crate) fn opened(&mut self, index: u32) {
         if self.lent.is_for_all {
-            self.lent.eligible.push((index, u32::MAX));
+            self.lent.eligible.push(index);
         }
     }
 
@@ -525,9 +538,14 @@ impl Connections {
         !self.lent.dirty.is_empty()
     }
 
-    /// The next connection that may be lent, with its label. Each is returned once.
-    pub fn next_eligible(&mut self) -> Option<(u32, u32)> {
+    /// The next connection that has become eligible. Each is returned once, and may have ended since.
+    pub fn next_eligible(&mut self) -> Option<u32> {
         self.lent.eligible.pop()
+    }
+
+    /// `None` if the connection may not be lent.
+    pub fn bypass_label(&self, index: u32) -> Option<BypassLabel> {
+        self.slot(index).bypass_label.or(self.lent.is_for_all.then_some(BypassLabel::Session(u32::MAX)))
     }
 
     pub fn out_length(&self, index: u32) -> usize {

@@ -155,13 +155,7 @@ pub fn bypass_driver(kind: DriverKind, limits: &Limits, requests: &BypassRequest
 
 /// Every connection may have kernel bypass on the venue's virtual NIC.
 pub fn bypass_setup() -> BypassSetup {
-    BypassSetup {
-        nic: wire::NIC.into(),
-        listen: None,
-        bypasses_all: true,
-        bypassed_max: u32::MAX,
-        requests: BypassRequests::default(),
-    }
+    BypassSetup { bypasses_all: true, ..BypassSetup::new(wire::NIC) }
 }
 
 const VENUE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);

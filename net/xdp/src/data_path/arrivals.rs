@@ -17,9 +17,6 @@ const FRAMES_PER_POLL_MAX: usize = 64;
 const RELEASE_TIMEOUT_US: u64 = 2_000;
 /// A connection with more waiting frames is too busy for user space.
 const WAITING_MAX: u32 = 32;
-/// A connection whose segment has this many bytes is not bypassed. Requests of a latency-sensitive
-/// session are much shorter, and the packets of a heavy one would delay other sessions in the ring.
-pub(crate) const LIGHT_BYTES_MAX: usize = 1_024;
 
 /// A frame of a registered connection.
 #[derive(Debug)]
@@ -50,23 +47,25 @@ impl DataPath {
     pub(crate) fn poll_queues<D: Lender>(&mut self, driver: &mut D) -> usize {
         let count_max = FRAMES_PER_POLL_MAX * self.queues.len();
         for count in 0..count_max {
-            let Some((queue, received)) = self.receive_earliest() else {
+            // The other data path has read its mail earlier than anything that is still in a ring.
+            let mail = self.nics.first().and_then(|first| first.mailbox(self.traffic).borrow_mut().pop_front());
+            let is_mail = mail.is_some();
+            let Some((queue, received)) = mail.or_else(|| self.receive_earliest()) else {
                 return count;
             };
-            let tuple = Tuple::read(self.queues[queue].bytes(&received));
-            let index = tuple.and_then(|tuple| self.by_tuple.get(&tuple).copied());
-            match index {
-                None => self.inject(queue, received),
-                Some(index) => {
-                    let length = self.queues[queue].bytes(&received).len();
-                    if let Some(flow) = &mut self.entries[index as usize].flow {
-                        flow.count_frame(length, self.now);
-                        // Even a frame that changes nothing else can exceed the rate limit.
-                        driver.parts().0.mark_dirty(index);
-                    }
-                    let held = Held { index, queue, received };
-                    self.handle(driver, held);
+            let bytes = self.queues[queue].bytes(&received);
+            if let Some(&index) = Tuple::read(bytes).and_then(|tuple| self.by_tuple.get(&tuple)) {
+                self.capture.add(bytes, self.now);
+                if let Some(flow) = &mut self.entries[index as usize].flow {
+                    flow.count_frame(bytes.len(), self.now);
+                    // Even a frame that changes nothing else can exceed the rate limit.
+                    driver.parts().0.mark_dirty(index);
                 }
+                self.handle(driver, Held { index, queue, received });
+            } else if is_mail {
+                self.inject(queue, received);
+            } else if let Some(received) = self.nics[0].pass_on(self.traffic, queue, received) {
+                self.inject(queue, received);
             }
         }
         count_max
@@ -94,22 +93,31 @@ impl DataPath {
         }
         match self.entries[index as usize].state {
             State::Kernel => self.inject(queue, held.received),
-            State::Registered => match self.payload_bytes(&held) {
-                0 => {
-                    self.inject(queue, held.received);
-                    self.count_pure_ack(index);
-                }
-                LIGHT_BYTES_MAX.. => {
-                    self.inject(queue, held.received);
-                    self.fall_back_one(driver, index, FallbackReason::Heavy);
-                }
-                _ => {
-                    self.start_takeover(driver, index);
-                    self.try_takeover(driver, held);
-                }
-            },
+            State::Registered => self.handle_registered(driver, held),
             State::TakingOver => self.try_takeover(driver, held),
             State::Bypassed => self.take_frame(driver, held),
+        }
+    }
+
+    /// A frame with payload triggers the takeover of its connection.
+    fn handle_registered<D: Lender>(&mut self, driver: &mut D, held: Held) {
+        let index = held.index;
+        let queue = &self.queues[held.queue];
+        let segment = frame::read(queue.bytes(&held.received), queue.allows_partial_checksum);
+        let obstacle = match segment.map(|segment| segment.payload.len()) {
+            // The kernel will drop this frame too. Its retransmission must not come this way.
+            Err(Unusual::ForKernel(reason @ FallbackReason::PartialChecksum)) => Some(reason),
+            Ok(0) | Err(_) => None,
+            Ok(length) if length >= self.limits.heavy_bytes_min => Some(FallbackReason::Heavy),
+            Ok(_) => {
+                self.start_takeover(driver, index);
+                return self.try_takeover(driver, held);
+            }
+        };
+        self.inject(held.queue, held.received);
+        match obstacle {
+            Some(reason) => self.fall_back_one(driver, index, reason),
+            None => self.count_pure_ack(index),
         }
     }
 
@@ -163,27 +171,17 @@ impl DataPath {
     }
 
     /// A participant chooses its queue by its source port, so no queue may have precedence.
-    fn receive_earliest(&mut self) -> Option<(usize, Received)> {
+    fn receive_earliest(&self) -> Option<(usize, Received)> {
         let arrivals = self.queues.iter().zip(0..).filter_map(|(queue, at)| Some((queue.next_arrival_ns()?, at)));
         let (_, at): (u64, usize) = arrivals.min()?;
-        let queue = &mut self.queues[at];
-        let received = queue.next()?;
-        self.capture.add(queue.bytes(&received), self.now);
-        Some((at, received))
+        Some((at, self.queues[at].next()?))
     }
 
-    /// Payload length of a fast-path frame. A frame with payload triggers the takeover of its
-    /// connection.
-    fn payload_bytes(&self, held: &Held) -> usize {
-        let bytes = self.queues[held.queue].bytes(&held.received);
-        frame::read(bytes, self.allows_partial_checksum).map_or(0, |segment| segment.payload.len())
-    }
-
-    pub(crate) fn inject(&mut self, queue: usize, received: Received) {
+    pub(crate) fn inject(&mut self, queue: usize, mut received: Received) {
         self.stats.frames_returned += 1;
-        let queue = &mut self.queues[queue];
-        let bytes = queue.bytes_mut(&received);
-        if self.allows_partial_checksum {
+        let queue = &self.queues[queue];
+        let bytes = queue.bytes_mut(&mut received);
+        if queue.allows_partial_checksum {
             frame::finish_checksum(bytes);
         }
         // If the kernel does not accept the frame, it counts as lost, and the peer retransmits it.
@@ -202,6 +200,8 @@ impl DataPath {
             }
             Err(Refused::Forged) => {}
             Err(Refused::Later) => return self.hold(driver, held),
+            // Nothing is left for the kernel to do, and a failover waits for this.
+            Err(Refused::ForKernel(FallbackReason::Reset)) => self.mark_fresh(index).peer_end = Some(PeerEnd::Reset),
             // A later duty cycle has budget for the path switch.
             Err(Refused::ForKernel(_)) if self.path_switches_left == 0 => {
                 return self.hold(driver, held);
@@ -212,10 +212,8 @@ impl DataPath {
                 }
                 // The end of a connection cannot wait for the kernel, because cancel-on-disconnect depends on it. Any
                 // other frame counts as lost, and the peer retransmits it.
-                match reason {
-                    FallbackReason::Finish => self.accept_fin(driver, &held),
-                    FallbackReason::Reset => self.mark_fresh(index).peer_end = Some(PeerEnd::Reset),
-                    _ => {}
+                if reason == FallbackReason::Finish {
+                    self.accept_fin(driver, &held);
                 }
             }
         }
@@ -227,8 +225,9 @@ impl DataPath {
         let index = held.index;
         let entry = &mut self.entries[index as usize];
         let flow = entry.flow.as_mut().expect("a bypassed connection has a flow");
-        let bytes = self.queues[held.queue].bytes(&held.received);
-        let segment = frame::read(bytes, self.allows_partial_checksum).map_err(|error| {
+        let queue = &self.queues[held.queue];
+        let bytes = queue.bytes(&held.received);
+        let segment = frame::read(bytes, queue.allows_partial_checksum).map_err(|error| {
             let is_near = || frame::sequence(bytes).is_some_and(|it| flow.is_near(it));
             match error {
                 Unusual::ForKernel(reason) if is_near() => Refused::ForKernel(reason),
@@ -260,8 +259,9 @@ impl DataPath {
     #[cold]
     fn accept_fin<D: Lender>(&mut self, driver: &mut D, held: &Held) {
         let index = held.index;
-        let bytes = self.queues[held.queue].bytes(&held.received);
-        let segment = frame::read(bytes, self.allows_partial_checksum);
+        let queue = &self.queues[held.queue];
+        let bytes = queue.bytes(&held.received);
+        let segment = frame::read(bytes, queue.allows_partial_checksum);
         let (Ok(segment), Some(flow)) = (segment, &mut self.entries[index as usize].flow) else {
             return;
         };

@@ -13,34 +13,33 @@
 //! Either the kernel or user space must serve a connection at all times.
 
 mod arrivals;
+pub(crate) mod attachment;
 mod path_switch;
 
 use std::net::SocketAddr;
-use std::os::fd::OwnedFd;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use crate::backoff::{Backoff, PathSwitchLimiter};
 use crate::capture::Capture;
 use crate::error::BypassError;
-use crate::flow::{Flow, QUEUED_BYTES_MAX};
+use crate::flow::{Flow, FlowLimits};
 use crate::frame::{self, FallbackReason, Tuple};
-use crate::kernel::bpf::{Map, MapKind, Program, ProgramKind, XdpMode};
 use crate::kernel::injector::Injector;
 use crate::kernel::netlink::Routes;
-use crate::kernel::nic::{Nic, NicSettings};
-use crate::kernel::program;
-use crate::kernel::queue::{self, Queue, Sizes};
-use crate::preflight;
+use crate::kernel::queue::{self, Queue};
 use crate::requests::BypassRequests;
-use crate::setup::BypassSetup;
+use crate::self_test;
+use crate::setup::{BypassSetup, Traffic};
 use crate::status::{BypassReport, BypassStats};
 use crate::table::SlotByTuple;
 use crate::watcher::{ResetWatcher, Sequences};
 use lockstep_net::WaitSet;
 use lockstep_net::lending::{Lender, Phase};
-use lockstep_net::{CloseReason, Handler};
+use lockstep_net::{BypassLabel, CloseReason, Handler};
 
 use arrivals::{Held, PeerEnd};
+use attachment::{Attachment, failed};
 
 /// The path switch state of a connection.
 #[derive(Copy, Clone, Eq, PartialEq, Debug, Default)]
@@ -67,6 +66,8 @@ pub(crate) struct Entry {
     /// The reason for the last fallback or failed takeover.
     pub(crate) reason: Option<FallbackReason>,
     pub(crate) flow: Option<Flow>,
+    /// The index of its NIC in `nics`, while it is registered.
+    pub(crate) nic: usize,
     /// The queue through which its frames arrive. Our frames leave through the same queue.
     pub(crate) queue: usize,
     /// Number of bytes that arrived in this duty cycle.
@@ -85,7 +86,7 @@ pub(crate) struct Entry {
     /// Number of frames without payload since it was registered.
     pub(crate) passed: u32,
     /// The label that the venue gave the connection.
-    pub(crate) label: u32,
+    pub(crate) label: BypassLabel,
     /// Number of segments that the kernel had received out of order at the last check.
     pub(crate) out_of_order: u32,
     /// Number of segments with payload that the kernel had received when the connection was registered or taken.
@@ -109,6 +110,7 @@ impl Entry {
             backoff: Backoff::default(),
             reason: None,
             flow: None,
+            nic: 0,
             queue: 0,
             stored: 0,
             peer_end: None,
@@ -118,7 +120,7 @@ impl Entry {
             release_by: 0,
             is_timed: false,
             passed: 0,
-            label: u32::MAX,
+            label: BypassLabel::Session(u32::MAX),
             out_of_order: 0,
             data_segments: 0,
             checked_at: 0,
@@ -150,20 +152,20 @@ const PATH_SWITCHES_PER_POLL_MAX: u32 = 4;
 /// With a longer round trip, the bypass is not worth the effort.
 pub(crate) const ROUND_TRIP_US_MAX: u32 = 2_000;
 
-/// The bypass of one driver on one NIC.
+/// The bypass of one driver.
 #[derive(Debug)]
 pub(crate) struct DataPath {
-    pub(crate) queues: Vec<Queue>,
-    pub(crate) bypassed: Map,
-    _sockets: Map,
-    /// The XDP link. `None` after `detach`.
-    attached: Option<OwnedFd>,
+    /// Empty after `detach`. Only the first one may be shared with another data path.
+    pub(crate) nics: Vec<Rc<Attachment>>,
+    /// The queues of all `nics`, in that order.
+    pub(crate) queues: Vec<Rc<Queue>>,
+    /// Describes the first NIC.
+    pub(crate) report: BypassReport,
+    pub(crate) traffic: Traffic,
+    pub(crate) limits: &'static FlowLimits,
     pub(crate) returned: Injector,
     pub(crate) routes: Routes,
-    pub(crate) allows_partial_checksum: bool,
-    mode: XdpMode,
-    native_refused: Option<String>,
-    pub(crate) nic: Nic,
+    pub(crate) is_conntrack_strict: bool,
     pub(crate) bypasses_all: bool,
     pub(crate) bypassed_max: u64,
     /// True if an operator has disabled the bypass for all connections, including new ones.
@@ -206,59 +208,26 @@ pub(crate) struct DataPath {
 }
 
 impl DataPath {
-    /// Attaches to a NIC, for at most `connections_max` connections.
-    pub(crate) fn new(setup: &BypassSetup, connections_max: u32) -> Result<Self, BypassError> {
-        let failed = |what: &'static str| {
-            let name = setup.nic.clone();
-            move |source| BypassError::Attach { what, nic: name, source }
-        };
-        let nic = Nic::named(&setup.nic).map_err(failed("find the NIC"))?;
-        let returned = Injector::new().map_err(failed("open a raw socket"))?;
-        let routes = Routes::new().map_err(failed("query routes"))?;
-        let settings = NicSettings::of(&setup.nic).unwrap_or_default();
-        let bypassed =
-            Map::new(MapKind::Hash, program::KEY_BYTES, connections_max).map_err(failed("create a BPF map"))?;
-        let sockets = Map::new(MapKind::Sockets, 4, nic.queues).map_err(failed("create a BPF map"))?;
-        let chooser = program::choose_by_connection(bypassed.raw(), sockets.raw());
-        let program = Program::load(ProgramKind::Xdp, &chooser).map_err(failed("load the XDP program"))?;
-        let native = program.attach(nic.index, XdpMode::Native);
-        let (attached, mode, native_refused) = match native {
-            Ok(attached) => (attached, XdpMode::Native, None),
-            Err(error) => {
-                preflight::require_whole_packets(&nic, &settings, &error)?;
-                let generic = program.attach(nic.index, XdpMode::Generic);
-                let attached = generic.map_err(failed("attach the XDP program"))?;
-                (attached, XdpMode::Generic, Some(error.to_string()))
-            }
-        };
-        let nic_ring = settings.receive_ring.map(|(present, _)| present);
-        let sizes = Sizes::new(nic.queues, nic_ring);
-        let mut queues = Vec::with_capacity(nic.queues as usize);
-        for index in 0..nic.queues {
-            let queue = Queue::open(nic.index, index, sizes, nic.node).map_err(|error| {
-                failed(match error.raw_os_error() {
-                    Some(libc::ENOBUFS) => {
-                        "lock the frames of an AF_XDP socket (raise `ulimit -l`: all processes of a user share it)"
-                    }
-                    _ => "open an AF_XDP socket",
-                })(error)
-            })?;
-            sockets.insert(&index.to_ne_bytes(), queue.raw() as u32).map_err(failed("register an AF_XDP socket"))?;
-            queues.push(queue);
-        }
-        let held_max = sizes.ring as usize;
+    /// Serves at most `connections_max` connections through `attachment`.
+    pub(crate) fn new(
+        setup: &BypassSetup,
+        attachment: Rc<Attachment>,
+        connections_max: u32,
+    ) -> Result<Self, BypassError> {
+        let held_max = attachment.ring_length;
         let count = connections_max as usize;
         Ok(Self {
-            queues,
-            bypassed,
-            _sockets: sockets,
-            attached: Some(attached),
-            returned,
-            routes,
-            allows_partial_checksum: nic.driver == "veth",
-            mode,
-            native_refused,
-            nic,
+            queues: attachment.queues.clone(),
+            report: attachment.report(),
+            nics: vec![attachment],
+            traffic: setup.traffic,
+            limits: match setup.traffic {
+                Traffic::Clients => &FlowLimits::CLIENT,
+                Traffic::Peers => &FlowLimits::PEER,
+            },
+            returned: Injector::new().map_err(failed(&setup.nic, "open a raw socket"))?,
+            routes: Routes::new().map_err(failed(&setup.nic, "query routes"))?,
+            is_conntrack_strict: self_test::is_conntrack_strict(),
             bypasses_all: setup.bypasses_all,
             bypassed_max: setup.bypassed_max.into(),
             is_off: false,
@@ -301,18 +270,14 @@ impl DataPath {
         assert_eq!(self.stats.bypassed, 0, "connections fall back first");
         self.is_off = true;
         self.held.clear();
-        drop(self.attached.take());
+        self.nics.clear();
         self.queues.clear();
     }
 
-    pub(crate) fn report(&self) -> BypassReport {
-        BypassReport {
-            nic: self.nic.clone(),
-            mode: self.mode,
-            native_refused: self.native_refused.clone(),
-            is_zero_copy: self.queues.iter().all(Queue::is_zero_copy),
-            lost: self.queues.iter().map(Queue::lost).sum(),
-        }
+    /// Also serves the connections of another NIC.
+    pub(crate) fn add_nic(&mut self, attachment: Rc<Attachment>) {
+        self.queues.extend(attachment.queues.iter().cloned());
+        self.nics.push(attachment);
     }
 
     /// Runs one duty cycle, with at most one `received` for each connection.
@@ -415,19 +380,20 @@ impl DataPath {
             }
         }
         self.dirty = dirty;
-        for queue in &mut self.queues {
+        for queue in &self.queues {
             queue.kick();
         }
     }
 
     /// Returns whether a NIC cannot send for now. Waiting bytes are then no reason to stay awake.
     pub(crate) fn is_stuck(&self) -> bool {
-        self.queues.iter().any(Queue::is_stuck)
+        self.queues.iter().any(|queue| queue.is_stuck())
     }
 
     /// Makes `wait` end when a frame arrives or a connection's timer expires.
     pub(crate) fn prepare_wait(&mut self, wait: &mut WaitSet) {
-        if !self.held.is_empty() || self.queues.iter().any(Queue::is_sending) {
+        let has_mail = self.nics.first().is_some_and(|first| !first.mailbox(self.traffic).borrow().is_empty());
+        if has_mail || !self.held.is_empty() || self.queues.iter().any(|queue| queue.is_sending()) {
             wait.skip();
         }
         let now = self.started.elapsed().as_micros() as u64;
@@ -445,7 +411,7 @@ impl DataPath {
         let flow = flow.expect("a bypassed connection has a flow");
         let reason = if connections.phase(index) != Phase::Open {
             Some(FallbackReason::Closing)
-        } else if queued > QUEUED_BYTES_MAX {
+        } else if queued > self.limits.queued_bytes_max {
             Some(FallbackReason::Heavy)
         } else {
             flow.due_fallback(self.now)
@@ -467,7 +433,7 @@ impl DataPath {
             _ => {}
         }
         let flow = entry.flow.as_mut().expect("it has not fallen back");
-        let queue = &mut self.queues[entry.queue];
+        let queue = &self.queues[entry.queue];
         let flushed = flow.sequences().next;
         for _ in 0..SEGMENTS_PER_FLUSH_MAX {
             if !queue.can_send() {
@@ -478,7 +444,7 @@ impl DataPath {
                 return self.arm_timer(index);
             };
             let sequences = Sequences { flushed, ..flow.sequences() };
-            self.watcher.record(index, self.nic.index, &flow.route, sequences);
+            self.watcher.record(index, self.nics[entry.nic].nic.index, &flow.route, sequences);
             let payload = connections.out_bytes(index, segment.offset, segment.length);
             queue.send(|out| {
                 let length = frame::write(out, &flow.route, &segment.header, payload);

@@ -1,16 +1,17 @@
 //! Moves connections between the kernel and user space: registration in the XDP map, takeover and
 //! fallback.
 
-use super::arrivals::{Held, LIGHT_BYTES_MAX};
+use super::arrivals::Held;
+use super::attachment::Attachment;
 use super::{DataPath, Entry, ROUND_TRIP_US_MAX, SCAN_BATCH, State};
 use crate::flow::{Flow, Outgoing};
 use crate::frame::{self, FallbackReason, Header, Route, Segment, Tuple, Unusual};
-use crate::kernel::queue::Queue;
 use crate::kernel::tcp_repair::{self, FallbackError, Info};
 use crate::requests::{BypassCommand, BypassView};
-use crate::status::PathStatus;
+use crate::setup::Traffic;
+use crate::status::{BypassStats, PathStatus};
 use lockstep_net::lending::{Lender, Phase};
-use lockstep_net::{CloseReason, Connections};
+use lockstep_net::{BypassLabel, CloseReason, Connections};
 
 /// If a connection cannot return to the kernel, the next attempt comes after this time.
 const FALLBACK_RETRY_US: u64 = 100_000;
@@ -20,9 +21,10 @@ const MSS_MAX: u32 = 1_460;
 impl DataPath {
     /// Scans some logged-in connections for those that can be registered, have closed, or are idle.
     pub(crate) fn scan<D: Lender>(&mut self, driver: &mut D) {
-        while let Some((index, label)) = driver.parts().0.next_eligible() {
-            self.entries[index as usize].label = label;
-            self.add_eligible(driver, index);
+        while let Some(index) = driver.parts().0.next_eligible() {
+            if let Some(label) = driver.parts().0.bypass_label(index) {
+                self.add_eligible(driver, index, label);
+            }
         }
         for _ in 0..SCAN_BATCH.min(self.logged_in.len()) {
             let position = self.scan_next % self.logged_in.len();
@@ -51,13 +53,15 @@ impl DataPath {
     }
 
     /// Adds a connection that is eligible for bypass.
-    fn add_eligible<D: Lender>(&mut self, driver: &mut D, index: u32) {
+    fn add_eligible<D: Lender>(&mut self, driver: &mut D, index: u32, label: BypassLabel) {
         // The last connection of this slot may still be registered.
         if self.is_gone(driver, index) {
             self.unregister(index);
         }
         let generation = driver.parts().0.id(index).generation();
         let entry = &mut self.entries[index as usize];
+        assert!(entry.flow.is_none() || entry.label.is_link() == label.is_link(), "the two kinds are counted apart");
+        entry.label = label;
         if entry.generation != generation {
             entry.generation = generation;
             entry.addresses = None;
@@ -80,7 +84,10 @@ impl DataPath {
     fn consider<D: Lender>(&mut self, driver: &mut D, index: u32) {
         let now = self.now;
         let entry = &mut self.entries[index as usize];
+        let is_forbidden = driver.parts().0.bypass_label(index).is_none();
         match (entry.state, &entry.flow) {
+            (State::Kernel, _) if is_forbidden => return,
+            _ if is_forbidden => return self.fall_back_one(driver, index, FallbackReason::NoVote),
             (State::Bypassed, Some(flow)) if flow.is_idle(now) => {
                 self.fall_back_soon(driver, index, FallbackReason::Idle);
                 return;
@@ -90,7 +97,7 @@ impl DataPath {
             (State::Kernel, _) if entry.backoff.may_take_over(now) => {}
             _ => return,
         }
-        if self.is_full() {
+        if self.is_full(index) {
             return self.record_fallback_reason(index, FallbackReason::Full);
         }
         let connections = driver.parts().0;
@@ -102,8 +109,11 @@ impl DataPath {
         }
     }
 
-    fn is_full(&self) -> bool {
-        self.stats.bypassed >= self.bypassed_max
+    /// Sessions and links are counted apart, so that a gateway's links take no session's place.
+    fn is_full(&self, index: u32) -> bool {
+        let BypassStats { bypassed, links, .. } = self.stats;
+        let count = if self.entries[index as usize].label.is_link() { links } else { bypassed - links };
+        count >= self.bypassed_max
     }
 
     /// Records why the kernel keeps the connection.
@@ -119,7 +129,7 @@ impl DataPath {
         let entry = &mut self.entries[index as usize];
         entry.check(&info)?;
         // A backlogged client sends a whole window when it reopens. In our ring, others would wait behind that burst.
-        if tcp_repair::unread(stream).is_ok_and(|count| count as usize >= LIGHT_BYTES_MAX) {
+        if tcp_repair::unread(stream).is_ok_and(|count| count as usize >= self.limits.heavy_bytes_min) {
             return Err(FallbackReason::Heavy);
         }
         if entry.addresses.is_none() {
@@ -127,22 +137,27 @@ impl DataPath {
             let (own, peer) = both.map_err(|_| FallbackReason::Closing)?;
             entry.tuple = Tuple::of(peer, own).ok_or(FallbackReason::Ipv6)?;
             let original = tcp_repair::original_destination(stream);
-            if original.is_some_and(|original| Tuple::of(peer, original) != Some(entry.tuple)) {
+            // The first packet went to the peer if this side has opened the connection.
+            let is_end = |address| [Tuple::of(peer, address), Tuple::of(address, own)].contains(&Some(entry.tuple));
+            if original.is_some_and(|original| !is_end(original)) {
                 return Err(FallbackReason::Nat);
+            }
+            // For sessions, the preflight check has done this.
+            if original.is_some() && entry.label.is_link() && self.is_conntrack_strict {
+                return Err(FallbackReason::Firewall);
             }
             entry.addresses = Some((own, peer));
         }
         let (peer, own) = entry.tuple.hosts();
         let (nic, hop) = self.routes.route(own, peer).map_err(|_| FallbackReason::Busy)?;
-        if nic != self.nic.index {
-            return Err(FallbackReason::OtherNic);
-        }
-        let next_hop = self.routes.hardware_address(&self.nic.name, hop);
+        entry.nic = self.nics.iter().position(|it| it.nic.index == nic).ok_or(FallbackReason::OtherNic)?;
+        let attachment = &self.nics[entry.nic];
+        let next_hop = self.routes.hardware_address(&attachment.nic.name, hop);
         entry.next_hop = next_hop.ok_or(FallbackReason::Busy)?;
         entry.out_of_order = info.out_of_order;
         entry.data_segments = info.data_segments;
         entry.checked_at = self.now;
-        self.bypassed.insert(&entry.tuple.0, index).map_err(|_| FallbackReason::Ring)?;
+        attachment.registered.insert(&entry.tuple.0, index).map_err(|_| FallbackReason::Ring)?;
         self.by_tuple.insert(entry.tuple, index);
         entry.state = State::Registered;
         entry.passed = 0;
@@ -157,13 +172,20 @@ impl DataPath {
         let Ok((nic, hop)) = self.routes.route(own, peer) else {
             return;
         };
-        if nic != self.nic.index {
+        let own_nic = &self.nics[entry.nic].nic;
+        if nic != own_nic.index {
             self.fall_back_soon(driver, index, FallbackReason::OtherNic);
             return;
         }
-        let next_hop = self.routes.hardware_address(&self.nic.name, hop);
-        if let (Some(flow), Some(next_hop)) = (&mut entry.flow, next_hop) {
+        let flow = entry.flow.as_mut().expect("only a bypassed connection has timers");
+        if let Some(next_hop) = self.routes.hardware_address(&own_nic.name, hop) {
             flow.route.peer_mac = next_hop;
+        } else {
+            // The kernel resolves a next hop only for a packet that it sends itself. The next retransmission uses it.
+            let mut out = [0; frame::HEADERS_BYTES_MAX];
+            let header = flow.acknowledgement(self.now).header;
+            let length = frame::write(&mut out, &flow.route, &header, [b"", b""]);
+            let _ = self.returned.inject(&out[..length]);
         }
     }
 
@@ -232,7 +254,7 @@ impl DataPath {
         // A client may already have connected again from the same port.
         if self.by_tuple.get(&entry.tuple) == Some(&index) {
             // This fails only if the map cannot be changed. Then the frames take the longer way, which does no harm.
-            let _ = self.bypassed.remove(&entry.tuple.0);
+            let _ = self.nics[entry.nic].registered.remove(&entry.tuple.0);
             self.by_tuple.remove(&entry.tuple);
         }
     }
@@ -241,7 +263,7 @@ impl DataPath {
     pub(crate) fn take_over<D: Lender>(&mut self, driver: &mut D, held: &Held) -> Result<(), FallbackReason> {
         let index = held.index;
         // More may be registered, because only some of the sessions send something.
-        if self.is_full() {
+        if self.is_full(index) {
             return Err(FallbackReason::Full);
         }
         if driver.parts().0.phase(index) != Phase::Open {
@@ -250,11 +272,12 @@ impl DataPath {
         if !driver.try_release(index) {
             return Err(FallbackReason::Busy);
         }
-        let bytes = self.queues[held.queue].bytes(&held.received);
-        let segment = frame::read(bytes, self.allows_partial_checksum).map_err(|error| match error {
-            Unusual::Damaged => FallbackReason::OddFrame,
-            Unusual::ForKernel(reason) => reason,
-        })?;
+        let queue = &self.queues[held.queue];
+        let segment =
+            frame::read(queue.bytes(&held.received), queue.allows_partial_checksum).map_err(|error| match error {
+                Unusual::Damaged => FallbackReason::OddFrame,
+                Unusual::ForKernel(reason) => reason,
+            })?;
         let entry = &mut self.entries[index as usize];
         let route = Route {
             own_mac: segment.own_mac,
@@ -285,7 +308,8 @@ impl DataPath {
         match Flow::take_over(&saved, route, &segment, self.now) {
             Ok(mut flow) => {
                 flow.has_seen_ack = self.has_seen_ack;
-                self.watcher.record(index, self.nic.index, &route, flow.sequences());
+                flow.set_limits(self.limits);
+                self.watcher.record(index, self.nics[entry.nic].nic.index, &route, flow.sequences());
                 entry.flow = Some(flow);
             }
             Err(reason) => {
@@ -300,6 +324,7 @@ impl DataPath {
         entry.backoff.record_takeover(self.now);
         self.stats.taken += 1;
         self.stats.bypassed += 1;
+        self.stats.links += u64::from(entry.label.is_link());
         Ok(())
     }
 
@@ -328,6 +353,14 @@ impl DataPath {
     /// user space continues, and the next attempt follows later. The kernel would not end such a connection either.
     /// A connection that is being aborted, or whose driver ends, is reset instead.
     pub(crate) fn fall_back<D: Lender>(&mut self, driver: &mut D, index: u32, reason: FallbackReason) -> bool {
+        if self.entries[index as usize].flow.is_some()
+            && driver.parts().0.close_reason(index) == Some(CloseReason::Reset)
+        {
+            // The connection has no state left to restore. The kernel gets the held socket, which closes silently.
+            self.stats.reset += 1;
+            self.end_flow(driver, index, FallbackReason::Reset, 0);
+            return true;
+        }
         let is_last_chance = self.is_ending || driver.parts().0.phase(index) == Phase::Aborting;
         let entry = &mut self.entries[index as usize];
         let (Some(flow), Some(addresses)) = (&mut entry.flow, entry.addresses) else {
@@ -340,7 +373,7 @@ impl DataPath {
         let connections = driver.parts().0;
         let mut send = |segment: Outgoing, route: &Route, connections: &Connections| {
             let payload = connections.out_bytes(index, segment.offset, segment.length);
-            let queue = &mut self.queues[entry.queue];
+            let queue = &self.queues[entry.queue];
             queue.send(|out| {
                 let length = frame::write(out, route, &segment.header, payload);
                 self.capture.add(&out[..length], self.now);
@@ -380,28 +413,32 @@ impl DataPath {
                     return false;
                 }
                 // The held socket closes silently, so user space must send the RST.
-                let connections = driver.parts().0;
-                if connections.close_reason(index) != Some(CloseReason::Reset) {
-                    send(flow.reset(self.now), &flow.route, connections);
-                }
+                send(flow.reset(self.now), &flow.route, driver.parts().0);
                 Some(error)
             }
         };
-        entry.flow = None;
-        entry.pending_fallback = None;
-        let connections = driver.parts().0;
-        connections.lend(index, false);
-        if error.is_none() && sent > 0 {
-            connections.sent(index, sent);
-        }
-        self.unregister(index);
-        self.record_fallback_reason(index, reason);
-        self.stats.bypassed -= 1;
-        driver.take_back(index, true);
+        self.end_flow(driver, index, reason, if error.is_none() { sent } else { 0 });
         if let Some(error) = error {
             driver.parts().0.abort(index, CloseReason::Error(error.errno));
         }
         true
+    }
+
+    /// Returns a bypassed connection's slot to the driver. The kernel has taken `sent` bytes of its send buffer.
+    fn end_flow<D: Lender>(&mut self, driver: &mut D, index: u32, reason: FallbackReason, sent: usize) {
+        let entry = &mut self.entries[index as usize];
+        entry.flow = None;
+        entry.pending_fallback = None;
+        self.stats.bypassed -= 1;
+        self.stats.links -= u64::from(entry.label.is_link());
+        let connections = driver.parts().0;
+        connections.lend(index, false);
+        if sent > 0 {
+            connections.sent(index, sent);
+        }
+        self.unregister(index);
+        self.record_fallback_reason(index, reason);
+        driver.take_back(index, true);
     }
 
     /// Returns every connection at once, because the driver ends or its owner requests it.
@@ -457,7 +494,7 @@ impl DataPath {
         for at in 0..self.logged_in.len() {
             let index = self.logged_in[at];
             let entry = &self.entries[index as usize];
-            if label.is_some_and(|label| label != entry.label) {
+            if label.is_some_and(|session| BypassLabel::Session(session) != entry.label) {
                 continue;
             }
             match (command, entry.state) {
@@ -479,12 +516,14 @@ impl DataPath {
 
     fn describe<D: Lender>(&self, driver: &mut D, view: &mut BypassView) {
         view.stats = self.stats;
-        view.frames_lost = self.queues.iter().map(Queue::lost).sum();
-        let space = view.sessions.capacity();
+        let is_guest = self.traffic == Traffic::Peers && self.nics.first().is_some_and(Attachment::is_shared);
+        // The clients' data path reports the losses of a shared NIC.
+        view.frames_lost = if is_guest { 0 } else { self.queues.iter().map(|queue| queue.lost()).sum() };
+        let space = view.connections.capacity();
         for &index in self.logged_in.iter().take(space) {
             if !self.is_gone(driver, index) {
                 let label = self.entries[index as usize].label;
-                view.sessions.push((label, self.path_status(index)));
+                view.connections.push((label, self.path_status(index)));
             }
         }
     }

@@ -27,15 +27,16 @@ impl Injector {
         Ok(Self { socket })
     }
 
-    /// Injects a frame, whose checksums must be valid. When this returns, the kernel has handled it.
+    /// Injects a frame, whose checksums must be valid. When this returns, the kernel has handled it. A frame for
+    /// another host is routed there.
     pub(crate) fn inject(&self, frame: &[u8]) -> io::Result<()> {
         let Some(packet) = frame.get(ETHERNET_BYTES..).filter(|it| it.len() >= IP_BYTES) else {
             return Err(io::ErrorKind::InvalidInput.into());
         };
         let length = usize::from(u16::from_be_bytes([packet[2], packet[3]]));
         let packet = &packet[..length.min(packet.len())];
-        let own: [u8; 4] = [packet[16], packet[17], packet[18], packet[19]];
-        let to = SocketAddrV4::new(own.into(), 0);
+        let destination: [u8; 4] = [packet[16], packet[17], packet[18], packet[19]];
+        let to = SocketAddrV4::new(destination.into(), 0);
         rustix::net::sendto(&self.socket, packet, SendFlags::empty(), &to)?;
         Ok(())
     }

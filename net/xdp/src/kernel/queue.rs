@@ -11,6 +11,7 @@
 //! for user space are dropped: the NIC still has memory for all other traffic.
 #![allow(unsafe_code)]
 
+use std::cell::{Cell, RefCell};
 use std::ffi::c_int;
 use std::io;
 use std::marker::PhantomData;
@@ -19,6 +20,7 @@ use std::slice;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use super::nic::Nic;
 use super::program::ARRIVAL_BYTES;
 use lockstep_net::kernel::sockopt;
 use memmap2::{MmapMut, MmapOptions, MmapRaw};
@@ -78,7 +80,7 @@ struct Ring<T> {
     entries: usize,
     size: u32,
     /// Our own position. The kernel reads it from the mapping.
-    own: u32,
+    own: Cell<u32>,
     _entries: PhantomData<T>,
 }
 
@@ -94,7 +96,7 @@ impl<T: Copy> Ring<T> {
             flags: flags as usize,
             entries: offsets.desc as usize,
             size,
-            own: 0,
+            own: Cell::new(0),
             _entries: PhantomData,
         })
     }
@@ -112,32 +114,36 @@ impl<T: Copy> Ring<T> {
         unsafe { self.mapping.as_mut_ptr().add(offset).cast() }
     }
 
-    fn push(&mut self, value: T) {
+    fn push(&self, value: T) {
         debug_assert!(self.pending() < self.size, "a ring holds every frame that may be in it");
         // SAFETY: the entry at our own position is ours until the store below.
-        unsafe { self.entry(self.own).write(value) };
-        self.own = self.own.wrapping_add(1);
-        self.word(self.producer).store(self.own, Ordering::Release);
+        unsafe { self.entry(self.own.get()).write(value) };
+        self.advance(self.producer);
+    }
+
+    /// Moves our position, and stores it at `offset` for the kernel.
+    fn advance(&self, offset: usize) {
+        self.own.set(self.own.get().wrapping_add(1));
+        self.word(offset).store(self.own.get(), Ordering::Release);
     }
 
     fn peek(&self) -> Option<T> {
-        if self.word(self.producer).load(Ordering::Acquire) == self.own {
+        if self.word(self.producer).load(Ordering::Acquire) == self.own.get() {
             return None;
         }
         // SAFETY: the producer has passed this entry, and leaves it alone until the store in `pop`.
-        Some(unsafe { self.entry(self.own).read() })
+        Some(unsafe { self.entry(self.own.get()).read() })
     }
 
-    fn pop(&mut self) -> Option<T> {
+    fn pop(&self) -> Option<T> {
         let value = self.peek()?;
-        self.own = self.own.wrapping_add(1);
-        self.word(self.consumer).store(self.own, Ordering::Release);
+        self.advance(self.consumer);
         Some(value)
     }
 
     /// Number of entries that we pushed and the other side has not taken yet.
     fn pending(&self) -> u32 {
-        self.own.wrapping_sub(self.word(self.consumer).load(Ordering::Acquire))
+        self.own.get().wrapping_sub(self.word(self.consumer).load(Ordering::Acquire))
     }
 
     fn needs_wakeup(&self) -> bool {
@@ -152,7 +158,7 @@ pub(crate) struct Received {
     length: u32,
 }
 
-/// One receive queue's socket and frames.
+/// One receive queue's socket and frames. Two data paths of one thread may share it.
 #[derive(Debug)]
 pub(crate) struct Queue {
     // These are dropped in this order: rings and socket must go before the memory that they use.
@@ -163,10 +169,12 @@ pub(crate) struct Queue {
     socket: OwnedFd,
     memory: MmapRaw,
     /// Frames that may be written and sent.
-    free: Vec<u64>,
+    free: RefCell<Vec<u64>>,
     /// True if the NIC could not send at the last attempt, because it is switched off or gone.
-    is_stuck: bool,
-    polling: Polling,
+    is_stuck: Cell<bool>,
+    polling: Cell<Polling>,
+    /// See [`crate::frame::read`].
+    pub(crate) allows_partial_checksum: bool,
 }
 
 /// Whether the calls in `kick` run the NIC's driver on this thread, instead of waking it up.
@@ -206,15 +214,15 @@ const BIND_TRIES: u32 = 50;
 const BIND_WAIT: Duration = Duration::from_millis(10);
 
 impl Queue {
-    /// Opens receive queue `queue` of `interface`. If `node` is given, the memory comes from this NUMA node.
-    pub(crate) fn open(interface: u32, queue: u32, sizes: Sizes, node: Option<u32>) -> io::Result<Self> {
+    /// Opens receive queue `queue` of `nic`, with memory from the NIC's NUMA node.
+    pub(crate) fn open(nic: &Nic, queue: u32, sizes: Sizes) -> io::Result<Self> {
         let socket = xdp_socket()?;
         let ring = sizes.ring;
         let received = sizes.receive_frames;
         let bytes = sizes.bytes();
         let fill = received.next_power_of_two();
         let memory = MmapRaw::from(MmapMut::map_anon(bytes)?);
-        prefer_node(&memory, node);
+        prefer_node(&memory, nic.node);
         let region = XdpUmemReg {
             addr: memory.as_mut_ptr() as u64,
             len: bytes as u64,
@@ -229,21 +237,22 @@ impl Queue {
         xdp::set_xdp_rx_ring_size(&socket, ring)?;
         xdp::set_xdp_tx_ring_size(&socket, ring)?;
         let offsets = xdp::xdp_mmap_offsets(&socket)?;
-        let mut it = Self {
+        let it = Self {
             fill: Ring::map(&socket, XDP_UMEM_PGOFF_FILL_RING, fill, &offsets.fr)?,
             completion: Ring::map(&socket, XDP_UMEM_PGOFF_COMPLETION_RING, ring, &offsets.cr)?,
             receive: Ring::map(&socket, XDP_PGOFF_RX_RING, ring, &offsets.rx)?,
             transmit: Ring::map(&socket, XDP_PGOFF_TX_RING, ring, &offsets.tx)?,
             socket,
             memory,
-            free: (received..received + ring).map(|frame| u64::from(frame) * FRAME_BYTES as u64).collect(),
-            is_stuck: false,
-            polling: Polling::Off,
+            free: RefCell::new((received..received + ring).map(|at| u64::from(at) * FRAME_BYTES as u64).collect()),
+            is_stuck: Cell::new(false),
+            polling: Cell::new(Polling::Off),
+            allows_partial_checksum: nic.driver == "veth",
         };
         for frame in 0..received {
             it.fill.push(u64::from(frame) * FRAME_BYTES as u64);
         }
-        it.bind(interface, queue)?;
+        it.bind(nic.index, queue)?;
         if it.is_zero_copy() {
             it.poll_nic();
         }
@@ -252,7 +261,7 @@ impl Queue {
 
     /// Makes the calls in `kick` run the NIC's driver on this thread. Otherwise each of them only causes an interrupt,
     /// and the driver runs later on another core. Some drivers (Intel ice) need a call for each frame that is sent.
-    fn poll_nic(&mut self) {
+    fn poll_nic(&self) {
         const BUSY_POLL_BUDGET: c_int = 70;
         /// Without a time, the kernel does not poll for a socket. The calls return at once in any case.
         const TIME_US: u32 = 20;
@@ -262,15 +271,15 @@ impl Queue {
             // An older kernel does not have them, and then interrupts do the work.
             let _ = sockopt::set(&self.socket, libc::SOL_SOCKET, name, &[value]);
         }
-        self.polling = Polling::On { empty_calls: 0 };
+        self.polling.set(Polling::On { empty_calls: 0 });
     }
 
     /// Some NICs have separate RX and TX interrupts (igb, `virtio_net`). Busy polling then runs
     /// only the RX path, and the kernel does not wake the TX path. So responses would wait for up
     /// to two seconds.
     #[cold]
-    fn stop_polling_nic(&mut self) {
-        self.polling = Polling::Off;
+    fn stop_polling_nic(&self) {
+        self.polling.set(Polling::Off);
         let _ = sockopt::set(&self.socket, libc::SOL_SOCKET, PREFER_BUSY_POLL, &[0]);
     }
 
@@ -316,7 +325,7 @@ impl Queue {
 
     /// The next received frame. Return it with [`Queue::recycle`].
     #[inline]
-    pub(crate) fn next(&mut self) -> Option<Received> {
+    pub(crate) fn next(&self) -> Option<Received> {
         let descriptor = self.receive.pop()?;
         let frame =
             Received { address: descriptor.addr + u64::from(ARRIVAL_BYTES), length: descriptor.len - ARRIVAL_BYTES };
@@ -325,7 +334,7 @@ impl Queue {
         Some(frame)
     }
 
-    pub(crate) fn bytes(&self, frame: &Received) -> &[u8] {
+    pub(crate) fn bytes<'a>(&'a self, frame: &'a Received) -> &'a [u8] {
         let start = frame.address as usize;
         let length = frame.length as usize;
         assert!(start + length <= self.memory.len());
@@ -333,37 +342,38 @@ impl Queue {
         unsafe { slice::from_raw_parts(self.memory.as_mut_ptr().add(start), length) }
     }
 
-    pub(crate) fn bytes_mut(&mut self, frame: &Received) -> &mut [u8] {
+    pub(crate) fn bytes_mut<'a>(&'a self, frame: &'a mut Received) -> &'a mut [u8] {
         let start = frame.address as usize;
         let length = frame.length as usize;
         assert!(start + length <= self.memory.len());
-        // SAFETY: as in `bytes`; `&mut self` excludes any other view.
+        // SAFETY: as in `bytes`; borrowing the frame mutably excludes any other view.
         unsafe { slice::from_raw_parts_mut(self.memory.as_mut_ptr().add(start), length) }
     }
 
     #[expect(clippy::needless_pass_by_value, reason = "a frame that was given back cannot be read")]
-    pub(crate) fn recycle(&mut self, frame: Received) {
+    pub(crate) fn recycle(&self, frame: Received) {
         // The kernel moved the start of the data within the frame, but the ring needs the address of the frame.
         let address = frame.address & !(FRAME_BYTES as u64 - 1);
         self.fill.push(address);
     }
 
     /// Returns whether a frame is free for sending.
-    pub(crate) fn can_send(&mut self) -> bool {
+    pub(crate) fn can_send(&self) -> bool {
+        let mut free = self.free.borrow_mut();
         while let Some(address) = self.completion.pop() {
-            self.free.push(address);
+            free.push(address);
         }
-        !self.free.is_empty()
+        !free.is_empty()
     }
 
     /// Queues a frame. `write` fills the memory and returns the length. Returns false if all frames
     /// are still in flight. Nothing is sent before [`Queue::kick`].
-    pub(crate) fn send(&mut self, write: impl FnOnce(&mut [u8]) -> usize) -> bool {
+    pub(crate) fn send(&self, write: impl FnOnce(&mut [u8]) -> usize) -> bool {
         self.can_send();
-        let Some(address) = self.free.pop() else {
+        let Some(address) = self.free.borrow_mut().pop() else {
             return false;
         };
-        // SAFETY: a free frame is neither in a ring nor otherwise referenced, and `&mut self` excludes other views.
+        // SAFETY: a free frame is neither in a ring nor otherwise referenced, and this one has left the list.
         let bytes = unsafe {
             let start = self.memory.as_mut_ptr().add(address as usize);
             slice::from_raw_parts_mut(start, SEND_BYTES_MAX)
@@ -376,29 +386,32 @@ impl Queue {
 
     /// Returns whether frames wait for the next call of [`Queue::kick`].
     pub(crate) fn is_sending(&self) -> bool {
-        self.transmit.pending() > 0 && self.transmit.needs_wakeup() && !self.is_stuck
+        self.transmit.pending() > 0 && self.transmit.needs_wakeup() && !self.is_stuck.get()
     }
 
     /// Returns whether the NIC cannot send for now. The next duty cycles try again.
     pub(crate) fn is_stuck(&self) -> bool {
-        self.is_stuck
+        self.is_stuck.get()
     }
 
     /// Makes the kernel send waiting frames and take free ones, if it does not do so by itself.
-    pub(crate) fn kick(&mut self) {
+    pub(crate) fn kick(&self) {
         /// In copy mode, one call sends at most this many frames.
         const BATCH: u32 = 32;
         let mut pending = self.transmit.pending();
         let mut retries = pending / BATCH;
-        self.is_stuck = false;
+        self.is_stuck.set(false);
         while pending > 0 && self.transmit.needs_wakeup() {
             let result = rustix::net::send(&self.socket, &[], SendFlags::DONTWAIT);
             // EAGAIN means that there are more frames, or that the NIC is busy. Linux 6.1 advances the ring's consumer
             // only after the last frame, so the ring does not show which. After enough calls, the next duty cycle tries
             // again.
-            self.is_stuck = matches!(result, Err(Errno::NETDOWN | Errno::NXIO));
+            self.is_stuck.set(matches!(result, Err(Errno::NETDOWN | Errno::NXIO)));
             let before = std::mem::replace(&mut pending, self.transmit.pending());
-            if result.is_ok() && !self.polling.works(pending < before) {
+            let mut polling = self.polling.get();
+            let works = result.is_err() || polling.works(pending < before);
+            self.polling.set(polling);
+            if !works {
                 self.stop_polling_nic();
                 continue;
             }
@@ -460,7 +473,7 @@ fn prefer_node(memory: &MmapRaw, node: Option<u32>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Nic, VirtualWire};
+    use crate::VirtualWire;
 
     /// Regression: a NIC needed 2,048 frames and got 1,024. Its driver requested the rest in every
     /// duty cycle, each time with a system call and an interrupt. And when one client filled the
@@ -503,7 +516,7 @@ mod tests {
         }
         let _wire = VirtualWire::new(1).unwrap();
         let nic = Nic::named(VirtualWire::NIC).unwrap();
-        let mut queue = Queue::open(nic.index, 0, Sizes::new(1, None), None).unwrap();
+        let queue = Queue::open(&nic, 0, Sizes::new(1, None)).unwrap();
         for _ in 0..COUNT {
             let write = |out: &mut [u8]| {
                 out[..60].fill(0xff);

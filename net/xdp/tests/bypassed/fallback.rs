@@ -136,7 +136,8 @@ fn a_reset_ends_the_connection_although_the_fallback_fails(kind: Kind) {
     let (mut world, peer, id) = without_fallback(kind);
     wire::reset(peer.into_socket());
     assert_eq!(world.until_closed(id), CloseReason::Reset);
-    assert_fallback_failed(&mut world);
+    let stats = *driver(&mut world).bypass_stats().unwrap();
+    assert_eq!((stats.reset, stats.returned), (1, stats.taken - 1), "{stats:?}");
     world.assert_all_gone();
 }
 

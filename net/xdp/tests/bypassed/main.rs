@@ -4,6 +4,7 @@ mod bad_network;
 #[path = "../../../io/tests/common/mod.rs"]
 mod common;
 mod fallback;
+mod links;
 mod operator;
 mod regressions;
 mod wire;

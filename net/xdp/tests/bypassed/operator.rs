@@ -244,5 +244,5 @@ fn two_thousand_clients_come_and_go_while_the_data_path_changes(kind: Kind) {
     let stats = *driver(&mut world).bypass_stats().unwrap();
     assert!(stats.taken > 100, "{stats:?}");
     assert_eq!(stats.bypassed, 0, "{stats:?}");
-    assert_eq!(stats.taken, stats.returned, "{stats:?}");
+    assert_eq!(stats.taken, stats.returned + stats.reset, "{stats:?}");
 }

@@ -20,6 +20,8 @@ crate::on_bypass!(
     responses_follow_the_kernel_route,
     spoofed_packets_change_nothing,
     responses_follow_a_new_next_hop,
+    responses_follow_a_route_to_an_unknown_router,
+    a_client_with_offloaded_checksums_stays_with_the_kernel,
     sessions_survive_more_queues,
     route_through_another_nic_prevents_bypass,
     requests_that_come_through_another_nic_are_noticed,
@@ -148,6 +150,49 @@ fn responses_follow_a_new_next_hop(kind: Kind) {
     // A late acknowledgement with the new address returns the connection at once, which is right, too.
     let reason = driver(&mut world).path_status(id).unwrap().reason;
     assert!(matches!(reason, None | Some(FallbackReason::NextHop)), "{reason:?}");
+}
+
+/// Regression: the route moved to a router to which the kernel had never sent anything, so nothing resolved its
+/// address. Responses went to the old router for two seconds, until the connection fell back.
+fn responses_follow_a_route_to_an_unknown_router(kind: Kind) {
+    const ROUTER: &str = "10.77.0.253";
+    let mut world = echoing(kind);
+    let (mut peer, id) = world.peer();
+    until_bypassed(&mut world, &mut peer, id);
+    exchange(&mut world, &mut peer);
+    world.run_until_idle();
+    world.topology.as_client(|| {
+        wire::run(&format!("ip address add {ROUTER}/24 dev {}", wire::CLIENT_NIC));
+        wire::run(&format!("ip link set {} address 02:00:00:00:00:77", wire::CLIENT_NIC));
+    });
+    wire::run(&format!("ip route add {} via {ROUTER}", VirtualWire::CLIENT));
+    let before = driver(&mut world).bypass_stats().unwrap().frames_sent;
+    world.driver.send(id, b"fill");
+    assert_eq!(world.read(&mut peer, 4), b"fill");
+    let sent = driver(&mut world).bypass_stats().unwrap().frames_sent - before;
+    assert!(sent < 8, "the response was sent {sent} times");
+}
+
+/// Regression: between two macvlan NICs of one host, checksums are never finished. The kernel dropped each request that
+/// user space passed to it, and the session timed out.
+fn a_client_with_offloaded_checksums_stays_with_the_kernel(kind: Kind) {
+    const MACVLAN: &str = "macvlan0";
+    let topology = Topology::new(kind);
+    wire::run(&format!("ip address flush dev {}", wire::NIC));
+    wire::run(&format!("ip link add link {} name {MACVLAN} type macvlan mode bridge", wire::NIC));
+    wire::run(&format!("ip address add {}/24 dev {MACVLAN}", wire::VENUE));
+    wire::run(&format!("ip link set {MACVLAN} up"));
+    wire::set_gro(MACVLAN, false);
+    let setup = BypassSetup { nic: MACVLAN.to_owned(), ..bypass_setup() };
+    let venue = HostDriver::with_bypass(kind.of_kernel(), &limits(), &setup).unwrap();
+    let mut world = echoing_with(topology, TestDriver::Kernel(venue));
+    let (mut peer, id) = world.peer();
+    until(&mut world, "the reason is known", |world, _| {
+        exchange(world, &mut peer);
+        driver(world).path_status(id).unwrap().reason == Some(FallbackReason::PartialChecksum)
+    });
+    exchange(&mut world, &mut peer);
+    assert_eq!(wire::counter("Tcp", "InCsumErrors"), 1, "only the first such request is retransmitted");
 }
 
 /// Regression: an operator gave a NIC more queues. Orders that arrived in a new one waited for ten seconds.

@@ -450,6 +450,9 @@ pub struct MemberView {
     /// Whether the responding node's connection to it is encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encrypted: Option<bool>,
+    /// What serves the responding node's end of that connection now: `bypass`, `io_uring` or `epoll`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data_path: Option<String>,
     /// The fingerprint of the cluster key that has authenticated that connection.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,

@@ -359,7 +359,7 @@ pub struct SessionView {
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BypassStatus {
-    /// The network interface.
+    /// The clients' NIC, or the peers' if only they have kernel bypass. The counters cover both.
     pub interface: String,
     /// True for native XDP, false for generic XDP.
     pub native: bool,
@@ -386,6 +386,21 @@ pub struct BypassStatus {
     pub packets_lost: u64,
     /// The sessions that are logged in, by id.
     pub sessions: Vec<BypassSession>,
+    /// With `cluster.bypass_interface`: the links to other voters, by node.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub links: Vec<BypassLink>,
+}
+
+/// This node's end of the link to a peer.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct BypassLink {
+    pub node: u64,
+    /// True for kernel bypass, false for the kernel data path.
+    pub bypass: bool,
+    /// The reason for its last fallback.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
 }
 
 /// Captured packets.

@@ -46,6 +46,10 @@ pub struct ClusterConfig {
     /// still needs the key, but later traffic can be read and altered. A connection is in cleartext only if both of its
     /// nodes allow that.
     pub encryption: bool,
+    /// Kernel bypass for the links to nearby voters, on this NIC ([bypass.md](../how-to/bypass.md#between-voters)). It
+    /// may be the clients' NIC. By default, and if the host does not support it, these links use the kernel.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bypass_interface: Option<String>,
     /// Interval between the leader's heartbeats.
     #[serde(rename = "heartbeat", with = "Milliseconds")]
     pub heartbeat_ms: u64,
@@ -83,6 +87,7 @@ impl Default for ClusterConfig {
             listen: None,
             key_file: None,
             encryption: true,
+            bypass_interface: None,
             heartbeat_ms: 10,
             election_timeout_ms: 100,
             peer_wait_ms: 10_000,
@@ -129,6 +134,7 @@ impl ClusterConfig {
         if !self.is_enabled() {
             return match (self.node, policy) {
                 (0, AcknowledgementPolicy::Replicated) => Err(SettingError::ReplicatedWithoutCluster),
+                (0, _) if self.bypass_interface.is_some() => Err(SettingError::BypassWithoutPeers),
                 (0, _) => Ok(()),
                 (node, _) => Err(SettingError::NodeWithoutCluster { node }),
             };
@@ -235,6 +241,7 @@ mod tests {
             (with("node = 1").replace("10.0.0.2", "0.0.0.0"), "durable", "set cluster.listen"),
             (with("node = 1").replace("b:1", "b"), "durable", "HOST:PORT"),
             ("node = 1".to_owned(), "durable", "nodes is empty"),
+            ("bypass_interface = \"eth1\"".to_owned(), "durable", "has no peers"),
             (String::new(), "replicated", "needs cluster.nodes"),
             (with("node = 1").replace("node = 2", "node = 1"), "durable", "node 1 is defined twice"),
         ];

@@ -1,5 +1,5 @@
-//! The request channel to the order entry agent's kernel bypass driver, which responds between two
-//! duty cycles.
+//! The request channels to the kernel bypass of the clients' driver and the peers'. Each responds between two duty
+//! cycles.
 
 use crate::admin::views;
 use lockstep_api::admin::protocol::{Problem, ProblemCode};
@@ -11,32 +11,42 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// Client of the kernel bypass driver.
+/// Client of the kernel bypass drivers.
 #[derive(Debug)]
 pub struct BypassControl {
-    /// `None`: the bypass is off.
-    pub requests: Option<BypassRequests>,
+    /// `None`: that bypass is off.
+    pub clients: Option<BypassRequests>,
+    pub peers: Option<BypassRequests>,
     pub steps: Steps,
     /// Time of the last capture request.
     pub captured_at_ns: u64,
 }
 
 impl BypassControl {
-    /// Sends a command to the driver. Returns how the bypass is attached, and the response.
-    pub(crate) async fn ask(&self, command: BypassCommand) -> Result<(&BypassReport, BypassView), Problem> {
-        let off = || views::not_found("kernel bypass is off (`network.bypass` in the configuration)");
-        let requests = self.requests.as_ref().ok_or_else(off)?;
-        let report = requests.report().ok_or_else(|| {
+    /// Sends a command to each driver that has kernel bypass. Returns how the first one is attached, and all responses.
+    pub(crate) async fn ask(&self, command: BypassCommand) -> Result<(&BypassReport, Vec<BypassView>), Problem> {
+        // Only clients are captured.
+        let peers = self.peers.as_ref().filter(|_| command != BypassCommand::Capture);
+        let drivers = Vec::from_iter(self.clients.iter().chain(peers));
+        if drivers.is_empty() {
+            return Err(views::not_found("kernel bypass is off (`network.bypass` in the configuration)"));
+        }
+        let report = drivers.iter().find_map(|requests| requests.report()).ok_or_else(|| {
             views::not_found("kernel bypass is unavailable on this host; see the event log for the cause")
         })?;
+        let mut responses = Vec::new();
+        for requests in drivers.into_iter().filter(|requests| requests.report().is_some()) {
+            responses.push(self.ask_one(requests, command).await?);
+        }
+        Ok((report, responses))
+    }
+
+    async fn ask_one(&self, requests: &BypassRequests, command: BypassCommand) -> Result<BypassView, Problem> {
         let until_ns = self.steps.now_ns() + TIMEOUT.as_nanos() as u64;
         requests.put(command);
-        let response = self.steps.wait_until(until_ns, PAUSE, || requests.take());
-        let Some(response) = response.await else {
+        self.steps.wait_until(until_ns, PAUSE, || requests.take()).await.ok_or_else(|| {
             requests.cancel();
-            let what = "timed out waiting for the order entry agent";
-            return Err(Problem::new(ProblemCode::TimedOut, what));
-        };
-        Ok((report, response))
+            Problem::new(ProblemCode::TimedOut, "timed out waiting for the order entry agent")
+        })
     }
 }

@@ -1,18 +1,17 @@
 //! Kernel bypass commands: status, enabling and disabling per session, and packet capture
 //! (docs/how-to/bypass.md).
 //!
-//! The order entry agent's driver owns this state and responds between two duty cycles. The
+//! The drivers of the order thread own this state and respond between two duty cycles. The
 //! handlers wait without blocking the thread.
 
 use crate::admin::context::CommandContext;
 use crate::admin::records::malformed;
 use crate::admin::views;
 use lockstep_api::admin::protocol::{
-    BypassSession, BypassStatus, ENTRIES_MAX, PacketsView, Problem, ProblemCode, SetBypass,
+    BypassLink, BypassSession, BypassStatus, ENTRIES_MAX, PacketsView, Problem, ProblemCode, SetBypass,
 };
+use lockstep_net::BypassLabel;
 use lockstep_xdp::{BypassCommand, BypassView, XdpMode};
-
-use std::collections::BTreeMap;
 
 impl CommandContext {
     pub(crate) async fn set_bypass(&mut self, set: &SetBypass, identity: &str) -> Result<BypassStatus, Problem> {
@@ -41,6 +40,15 @@ impl CommandContext {
             );
             return Err(Problem::new(ProblemCode::Refused, what));
         }
+        if let Some(link) = view.links.iter().find(|link| link.bypass && !permitted && set.all) {
+            let what = format!(
+                "the link to node {} cannot fall back to the kernel: {}. It stays bypassed and retries every 100 ms; \
+                 remove the cause, then check `admin show bypass`",
+                link.node,
+                view.last_fallback_error.as_deref().unwrap_or_default(),
+            );
+            return Err(Problem::new(ProblemCode::Refused, what));
+        }
         tracing::info!(identity, permitted, session, "kernel bypass changed");
         view.sessions.truncate(ENTRIES_MAX);
         Ok(view)
@@ -59,7 +67,8 @@ impl CommandContext {
     pub(crate) async fn capture_packets(&mut self, identity: &str) -> Result<PacketsView, Problem> {
         /// Requests within this interval belong to one capture, which is logged once.
         const SAME_CAPTURE_NS: u64 = 5_000_000_000;
-        let (_, response) = self.bypass.ask(BypassCommand::Capture).await?;
+        let (_, responses) = self.bypass.ask(BypassCommand::Capture).await?;
+        let response = &responses[0];
         let now_ns = self.bypass.steps.now_ns();
         let last_ns = std::mem::replace(&mut self.bypass.captured_at_ns, now_ns);
         if last_ns == 0 || now_ns - last_ns > SAME_CAPTURE_NS {
@@ -70,42 +79,51 @@ impl CommandContext {
 
     /// Executes `command`, and returns the resulting status.
     pub(super) async fn bypass_status(&mut self, command: BypassCommand) -> Result<BypassStatus, Problem> {
-        let (report, response) = self.bypass.ask(command).await?;
-        let ids: Vec<u32> = response.sessions.iter().map(|(session, _)| *session).collect();
-        let users = views::users(&self.queries, &ids).await?;
+        let (report, responses) = self.bypass.ask(command).await?;
+        let (mut sessions, links) = connections(&responses);
+        let users = views::users(&self.queries, &Vec::from_iter(sessions.iter().map(|it| it.session))).await?;
+        for session in &mut sessions {
+            session.user = users.get(&session.session).cloned().unwrap_or_default();
+        }
+        let sum = |of: fn(&BypassView) -> u64| responses.iter().map(of).sum();
+        let last_failure = responses.iter().find_map(|it| it.stats.last_failure);
         Ok(BypassStatus {
             interface: report.nic.name.clone(),
             native: report.mode == XdpMode::Native,
             native_refused: report.native_refused.clone(),
             zero_copy: report.is_zero_copy,
-            bypassed: response.stats.bypassed,
-            takeovers: response.stats.taken,
-            fallbacks: response.stats.returned,
-            fallbacks_failed: response.stats.fallbacks_failed,
-            last_fallback_error: response.stats.last_failure.map(|(_, error)| error.to_string()),
-            packets_received: response.stats.frames_received,
-            packets_sent: response.stats.frames_sent,
-            packets_passed: response.stats.frames_returned,
-            packets_lost: response.frames_lost,
-            sessions: by_session(&response, &users),
+            bypassed: sum(|it| it.stats.bypassed),
+            takeovers: sum(|it| it.stats.taken),
+            fallbacks: sum(|it| it.stats.returned),
+            fallbacks_failed: sum(|it| it.stats.fallbacks_failed),
+            last_fallback_error: last_failure.map(|(_, error)| error.to_string()),
+            packets_received: sum(|it| it.stats.frames_received),
+            packets_sent: sum(|it| it.stats.frames_sent),
+            packets_passed: sum(|it| it.stats.frames_returned),
+            packets_lost: sum(|it| it.frames_lost),
+            sessions,
+            links,
         })
     }
 }
 
-/// One entry per session. The driver may still list the previous connection of a session that has
-/// logged in again.
-fn by_session(response: &BypassView, users: &BTreeMap<u32, String>) -> Vec<BypassSession> {
-    let mut sessions: Vec<_> = response
-        .sessions
-        .iter()
-        .map(|&(session, path_status)| BypassSession {
-            session,
-            user: users.get(&session).cloned().unwrap_or_default(),
-            bypass: path_status.is_bypassed,
-            reason: path_status.reason.map(|reason| reason.text().to_owned()),
-        })
-        .collect();
+/// One entry for each session, without its user, and one for each peer. A driver may still list the previous connection
+/// of one that has connected again.
+fn connections(responses: &[BypassView]) -> (Vec<BypassSession>, Vec<BypassLink>) {
+    let (mut sessions, mut links) = (Vec::new(), Vec::new());
+    for &(label, path_status) in responses.iter().flat_map(|it| &it.connections) {
+        let bypass = path_status.is_bypassed;
+        let reason = path_status.reason.map(|reason| reason.text().to_owned());
+        match label {
+            BypassLabel::Session(session) => {
+                sessions.push(BypassSession { session, user: String::new(), bypass, reason })
+            }
+            BypassLabel::Link(node) => links.push(BypassLink { node, bypass, reason }),
+        }
+    }
     sessions.sort_by_key(|it| (it.session, !it.bypass));
     sessions.dedup_by_key(|it| it.session);
-    sessions
+    links.sort_by_key(|it| (it.node, !it.bypass));
+    links.dedup_by_key(|it| it.node);
+    (sessions, links)
 }

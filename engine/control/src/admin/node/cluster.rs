@@ -455,6 +455,7 @@ fn member_view(
         version: None,
         protocol: None,
         encrypted: None,
+        data_path: None,
         key: None,
         accepted_keys: Vec::new(),
         last: None,
@@ -533,6 +534,7 @@ fn add_peer_state(view: &mut MemberView, node: NodeId, status: &ClusterStatus, w
         view.round_trip_us = link.round_trip_ns.map(|ns| ns / 1_000);
         view.protocol = link.protocol;
         view.encrypted = link.is_encrypted;
+        view.data_path = link.data_path.map(str::to_owned);
         view.key = link.key.map(|key| key.to_string());
         view.accepted_keys = key_names(link.accepted_keys);
         view.error = link.last_error.map(|why| why.to_string());

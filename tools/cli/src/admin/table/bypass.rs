@@ -1,6 +1,6 @@
 //! The state of kernel bypass as text.
 
-use lockstep_api::admin::protocol::BypassStatus;
+use lockstep_api::admin::protocol::{BypassLink, BypassStatus};
 use lockstep_runtime::notation::Table;
 
 pub fn status(view: &BypassStatus) -> String {
@@ -12,20 +12,19 @@ pub fn status(view: &BypassStatus) -> String {
     let copies = if view.zero_copy { "zero copy" } else { "copy mode" };
     let mut table = Table::new(["session", "user", "data path", "last fallback reason"]).align_numbers();
     table.extend(view.sessions.iter().map(|it| {
-        vec![
-            it.session.to_string(),
-            it.user.clone(),
-            if it.bypass { "bypass" } else { "kernel" }.to_owned(),
-            it.reason.clone().unwrap_or_default(),
-        ]
+        vec![it.session.to_string(), it.user.clone(), data_path(it.bypass), it.reason.clone().unwrap_or_default()]
     }));
+    let mut links = Table::new(["link to node", "data path", "last fallback reason"]).align_numbers();
+    let row = |it: &BypassLink| vec![it.node.to_string(), data_path(it.bypass), it.reason.clone().unwrap_or_default()];
+    links.extend(view.links.iter().map(row));
+    let links = if view.links.is_empty() { String::new() } else { format!("{links}\n") };
     let failures = view
         .last_fallback_error
         .as_ref()
         .map(|error| format!("failed fallbacks: {}; the last: {error}\n", view.fallbacks_failed));
     format!(
         "{} ({mode}, {copies}): {} connections have kernel bypass\n\
-         since the start: {} takeovers, {} fallbacks; packets: {} received, {} sent, {} passed to the kernel, {} lost\n{}\n{}",
+         since the start: {} takeovers, {} fallbacks; packets: {} received, {} sent, {} passed to the kernel, {} lost\n{}\n{links}{}",
         view.interface,
         view.bypassed,
         view.takeovers,
@@ -37,4 +36,8 @@ pub fn status(view: &BypassStatus) -> String {
         failures.unwrap_or_default(),
         table
     )
+}
+
+fn data_path(is_bypassed: bool) -> String {
+    if is_bypassed { "bypass" } else { "kernel" }.to_owned()
 }

@@ -21,6 +21,7 @@ pub fn status(view: &ClusterView, leader_view: Option<&ClusterView>) -> String {
         headline(view),
         leader_view.into_iter().chain([view]).map(services).collect(),
         table.to_string(),
+        leader_view.into_iter().chain([view]).map(data_paths).collect(),
         keys(view),
         gateway_keys(fullest),
         slow_link(&fullest.members),
@@ -43,6 +44,13 @@ fn services(view: &ClusterView) -> String {
     let gateways = view.gateways.map(|count| format!("gateways connected to node {node}: {count}{releases}\n"));
     let backup = view.backup.map(|state| format!("continuous backup on node {node}: {}\n", backup(state)));
     gateways.into_iter().chain(backup).collect()
+}
+
+/// What serves the links of the node that reported `view`.
+fn data_paths(view: &ClusterView) -> String {
+    let link = |member: &MemberView| member.data_path.as_ref().map(|path| format!("{path} to node {}", member.node));
+    let links = Vec::from_iter(view.members.iter().filter_map(link)).join(", ");
+    if links.is_empty() { links } else { format!("links of node {}: {links}\n", view.node) }
 }
 
 pub fn backup(view: BackupView) -> String {
@@ -418,6 +426,7 @@ mod tests {
             node,
             protocol: None,
             encrypted: None,
+            data_path: None,
             key: None,
             accepted_keys: Vec::new(),
             address: format!("10.0.0.{node}:9100"),

@@ -23,7 +23,7 @@ pub use supervisor::MainProcess;
 
 use crate::config_file::ConfigFile;
 use lockstep_api::admin::protocol::RestartState;
-use lockstep_api::config::{BypassChoice, Config, SOCKET_PATH_MAX};
+use lockstep_api::config::{Config, SOCKET_PATH_MAX};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::process::signals;
 use rustix::thread::{self, CapabilitySet, CpuSet};
@@ -125,7 +125,7 @@ impl Launch {
         } else {
             thread::capability_is_in_ambient_set(CapabilitySet::NET_ADMIN).unwrap_or(false)
         };
-        let is_needed = config.network.bypass != BypassChoice::Off && is_lost && can_restart && !is_supervised();
+        let is_needed = config.wants_bypass() && is_lost && can_restart && !is_supervised();
         is_needed.then(|| {
             self.install_signals()?;
             supervisor::start(self, &socket)

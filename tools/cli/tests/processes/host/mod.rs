@@ -1,6 +1,7 @@
 //! A node on its host: start-up, resources, monitoring and kernel bypass.
 
 mod bypass;
+mod bypass_links;
 mod bypass_preflight;
 mod clock;
 mod command_line;

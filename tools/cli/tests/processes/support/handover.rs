@@ -28,11 +28,11 @@ pub struct Rig {
 impl Rig {
     /// The gateway is not started yet.
     pub fn new(sessions: u32) -> Self {
-        let (fixture, venue) = Fixture::serving(VenueOptions {
-            sessions,
-            listen: free_addresses(1).expect("a port")[0].to_string(),
-            ..plan()
-        });
+        Self::with_node_at(free_addresses(1).expect("a port")[0].to_string(), sessions)
+    }
+
+    pub fn with_node_at(listen: String, sessions: u32) -> Self {
+        let (fixture, venue) = Fixture::serving(VenueOptions { sessions, listen, ..plan() });
         // No order becomes stale, however loaded the host is.
         let limits = "stale_after = \"60s\"\ngrace = \"120s\"";
         let gateway = GatewayDir::for_venue(&fixture.directory.path.join("gateway"), &fixture.directory, limits);

@@ -96,7 +96,7 @@ pub struct SetBypass {
     #[arg(required_unless_present = "all")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<IdOrName>,
-    /// Select every session instead of one, including those that log in later.
+    /// Select every session and every link to a peer, including later ones.
     #[arg(long, conflicts_with = "session")]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub all: bool,

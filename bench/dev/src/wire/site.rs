@@ -39,7 +39,7 @@ const CHANGES: [(&str, &str); 5] = [
 #[serde(rename_all = "snake_case")]
 pub enum DataPath {
     Kernel,
-    /// With `network.bypass = "required"`.
+    /// With `network.bypass = "required"`, and with `cluster.bypass_interface` if the release has it.
     Bypass,
 }
 
@@ -51,6 +51,8 @@ pub struct Site {
     pub preset: Preset,
     wire: VirtualWire,
     data_path: DataPath,
+    /// The links between the venue's processes are bypassed too.
+    bypasses_links: bool,
     core: usize,
     load: Load,
 }
@@ -60,7 +62,7 @@ pub struct Site {
 pub struct Round {
     pub requests: u64,
     /// For each leg of the role, its time for each request whose packets were recognised, in ns. They are empty if the
-    /// sessions should have been bypassed, but were not.
+    /// connections should have been bypassed, but were not.
     pub legs: Vec<Vec<u64>>,
 }
 
@@ -75,6 +77,11 @@ impl Site {
             preset.nodes[0].set("network.bypass", "\"required\"")?;
             preset.gateway.set("network.bypass", "\"required\"")?;
         }
+        let version = preset::run(Command::new(binary).arg("--version"))?;
+        let bypasses_links = data_path == DataPath::Bypass && !version.starts_with("lockstep 0.4.");
+        if bypasses_links {
+            preset.nodes[0].set("cluster.bypass_interface", &format!("{:?}", VirtualWire::NIC))?;
+        }
         // A new cluster has no leader until every voter has run once.
         preset.nodes[0].start()?;
         let load = wire.as_client(|| {
@@ -82,7 +89,7 @@ impl Site {
             preset.nodes[1..].iter_mut().try_for_each(Service::start)?;
             preset.prepare_load(tool, SESSIONS)
         })??;
-        let mut site = Self { preset, wire, data_path, core, load };
+        let mut site = Self { preset, wire, data_path, bypasses_links, core, load };
         site.end()?;
         Ok(site)
     }
@@ -152,15 +159,18 @@ impl Site {
     pub fn measure(&self, role: Role, client: &mut LoneClient, duration: Duration) -> Result<Round> {
         client.trade(WARM_UP)?;
         let measured = self.measured(role);
-        let bypass = || [CounterId::BypassSessions, CounterId::BypassFallbacks].map(|id| measured.counter(id));
+        let ids = [CounterId::BypassSessions, CounterId::BypassLinks, CounterId::BypassFallbacks];
+        let bypass = || ids.map(|id| measured.counter(id));
         let before = bypass();
         let tap = self.wire.as_client(Tap::open)??;
         let requests = client.trade(duration)?;
         let packets = tap.close()?;
         ensure!(self.preset.leader() == Some(leader_for(role)), "the leader has changed; see the nodes' logs");
         // A follower has no clients.
-        let must_bypass = self.data_path == DataPath::Bypass && role != Role::Follower;
-        if must_bypass && (before[0] < SESSIONS.into() || bypass() != before) {
+        let sessions = if self.data_path == DataPath::Bypass && role != Role::Follower { SESSIONS.into() } else { 0 };
+        // A node has two peers, and a gateway a link for each session.
+        let links = if self.bypasses_links { 2 } else { 0 };
+        if before[0] < sessions || before[1] < links || bypass() != before {
             return Ok(Round { requests, legs: vec![Vec::new(); role.legs().len()] });
         }
         Ok(Round { requests, legs: legs::measure(role, &packets, measured.address.ip(), self.entry(role)) })

@@ -187,7 +187,7 @@ impl Sockets {
         let interface = config.cluster.bypass_interface.clone();
         Self {
             purpose: Purpose::Peers,
-            busy_poll: if parks { Duration::ZERO } else { clients.busy_poll },
+            busy_poll: if parks || interface.is_none() { Duration::ZERO } else { clients.busy_poll },
             bypass: if interface.is_some() { BypassChoice::Auto } else { BypassChoice::Off },
             interface,
             bypass_sessions_max: u32::MAX,

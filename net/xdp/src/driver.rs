@@ -85,6 +85,10 @@ impl<D: Lender> BypassDriver<D> {
         self.data_path.report.clone()
     }
 
+    pub(crate) fn start_polling(&mut self) {
+        self.data_path.start_polling();
+    }
+
     pub(crate) fn add_nic(&mut self, attachment: Rc<Attachment>) {
         self.data_path.add_nic(attachment);
     }

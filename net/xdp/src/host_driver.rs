@@ -85,15 +85,23 @@ impl HostDriver {
         Ok(Some(report))
     }
 
-    /// See [`AnyDriver::busy_poll`].
+    /// Makes the thread poll the NIC, so that a packet does not wait for its interrupt. One that parks does so for
+    /// `time` before it sleeps; see [`AnyDriver::busy_poll`]. Any other one does so in every duty cycle without frames.
     ///
     /// # Errors
-    /// Also if kernel bypass is on.
+    /// Also if a thread that parks has kernel bypass, or another one lacks it (decision 0169).
     pub fn busy_poll(&mut self, time: Duration) -> io::Result<()> {
-        match self {
-            Self::Kernel(driver) => driver.busy_poll(time),
-            _ => Err(io::Error::new(io::ErrorKind::Unsupported, "busy polling cannot be combined with kernel bypass")),
+        let unsupported = |why| Err(io::Error::new(io::ErrorKind::Unsupported, why));
+        match (self.connections().limits().shares_wait, self) {
+            (true, Self::Kernel(driver)) => return driver.busy_poll(time),
+            (true, _) => return unsupported("with kernel bypass, only a thread that does not park polls the NIC"),
+            (false, Self::Kernel(_)) => {
+                return unsupported("without kernel bypass, only a parked thread polls the NIC");
+            }
+            (false, Self::IoUringBypass(driver)) => driver.start_polling(),
+            (false, Self::EpollBypass(driver)) => driver.start_polling(),
         }
+        Ok(())
     }
 
     /// Returns one connection or all of them to the kernel; see [`BypassDriver::fall_back`].

@@ -261,7 +261,7 @@ fn kind(facts: &Facts) -> PreflightFinding {
 
 /// Requests arrive through the NIC that has their address, unless they are routed differently.
 fn address(facts: &Facts) -> PreflightFinding {
-    const NAME: &str = "clients' address";
+    const NAME: &str = "listen address";
     let own = &facts.nic.name;
     let Some((address, holder)) = &facts.address else {
         let what = "the venue listens on every address; clients over IPv6 stay with the kernel";
@@ -282,7 +282,7 @@ fn address(facts: &Facts) -> PreflightFinding {
         Some(holder) => {
             let what = format!("{holder} has {address}, so requests do not come through {own}");
             PreflightFinding::new(NAME, PreflightStatus::Impossible, what)
-                .with_remedy(format!("network.interface = \"{holder}\", or leave it out"))
+                .with_remedy(format!("name {holder} in network.interface, or for peers in cluster.bypass_interface"))
         }
     }
 }
@@ -498,12 +498,12 @@ mod tests {
             }),
             // Regression: the NIC of another address was configured. The preflight check passed,
             // and no session was ever bypassed.
-            ("clients' address", PreflightStatus::Impossible, "eth1", |f| {
+            ("listen address", PreflightStatus::Impossible, "eth1", |f| {
                 f.address.as_mut().unwrap().1 = Some("eth1".into());
             }),
             // Regression: a venue listened on an IPv6 address. The preflight check did not fail,
             // and no session was ever bypassed.
-            ("clients' address", PreflightStatus::Impossible, "IPv4", |f| {
+            ("listen address", PreflightStatus::Impossible, "IPv4", |f| {
                 f.address = Some((IpAddr::from([0x2001, 0xdb8, 0, 0, 0, 0, 0, 1]), None));
             }),
             ("MTU", PreflightStatus::Impossible, "mtu 1500", |f| f.nic.mtu = 9_000),

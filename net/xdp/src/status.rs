@@ -67,4 +67,6 @@ pub struct BypassStats {
     pub frames_sent: u64,
     /// Number of frames that were passed to the kernel.
     pub frames_returned: u64,
+    /// How often a NIC was polled for received frames.
+    pub nic_polls: u64,
 }

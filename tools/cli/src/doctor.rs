@@ -58,8 +58,8 @@ struct Plan {
     cores: Vec<u32>,
     /// True if any agent spins.
     spins: bool,
-    /// `network.busy_poll`.
-    busy_poll_us: u32,
+    /// `network.busy_poll`. `None` if it is set, but has no effect with this idle strategy and data path.
+    busy_poll_us: Option<u32>,
     /// Data directory. It may not exist yet.
     data: PathBuf,
     /// Free-space thresholds for the warning and for cancel-only mode.
@@ -68,7 +68,7 @@ struct Plan {
     connections_max: u64,
     open_files: Requirement,
     interfaces: Vec<String>,
-    bypass: BypassPlan,
+    bypass: Vec<BypassPlan>,
     /// `None` for a single node, or without a configuration.
     cluster: Option<ClusterPlan>,
     /// Whether the addresses of `[feed]` are usable. `None` without that section.
@@ -85,33 +85,42 @@ impl Plan {
             return Self {
                 cores: Vec::new(),
                 spins: true,
-                busy_poll_us: 0,
+                busy_poll_us: Some(0),
                 data: PathBuf::from("."),
                 levels: Levels::new(&DiskConfig::default(), JournalConfig::default().segment_bytes),
                 log_buffer_bytes: 64 << 20,
                 connections_max: 1024,
                 open_files: Requirement::new(1024, 0),
-                bypass: if arguments.bypass { BypassPlan::of_interfaces(&interfaces) } else { BypassPlan::default() },
+                bypass: Vec::from_iter(arguments.bypass.then(|| BypassPlan::of_interfaces(&interfaces))),
                 interfaces,
                 cluster: None,
                 feed: None,
             };
         };
         let wants_bypass = arguments.bypass || config.network.bypass != BypassChoice::Off;
+        let can_poll = if bypass::order_entry_parks(config) {
+            config.network.bypass == BypassChoice::Off
+        } else {
+            config.wants_bypass()
+        };
         let pinned = || config.threads.iter().filter(|t| t.core.is_some());
         Self {
             cluster: ClusterPlan::of_venue(config),
             feed: config.feed.as_ref().map(|_| check_addresses(config, Ports::MayBeInUse).map_err(|why| why.message)),
             cores: config.pinned_cores(),
             spins: pinned().any(|t| t.idle == Idle::Spin),
-            busy_poll_us: config.network.busy_poll_us,
+            busy_poll_us: Some(config.network.busy_poll_us).filter(|&us| us == 0 || can_poll),
             data: config.data.directory.clone(),
             levels: Levels::new(&config.disk, config.journal.segment_bytes),
             log_buffer_bytes: config.journal.log_buffer_bytes,
             connections_max: u64::from(config.network.connections_max),
             open_files: Requirement::of(config),
             interfaces,
-            bypass: if wants_bypass { BypassPlan::of_venue(config) } else { BypassPlan::default() },
+            bypass: wants_bypass
+                .then(|| BypassPlan::of_clients(config))
+                .into_iter()
+                .chain(BypassPlan::of_peers(config))
+                .collect(),
         }
     }
 }
@@ -164,7 +173,7 @@ fn check(host: &Host, plan: &Plan, placement: Option<&PlacementPlan>) -> Vec<Fin
     cpu::check(host, plan, &mut findings);
     memory::check(host, plan, &mut findings);
     network::check(host, plan, &mut findings);
-    bypass::check(&plan.bypass, &mut findings);
+    bypass::check_all(host, &plan.bypass, &mut findings);
     findings.extend(plan.feed.as_ref().map(|checked| match checked {
         Ok(()) => Finding::pass("feed", "this host has the addresses of [feed]"),
         Err(why) => Finding::fail("feed", why, "correct that key, or bring the NIC up"),
@@ -205,14 +214,14 @@ mod tests {
         let plan = Plan {
             cores: vec![1],
             spins: true,
-            busy_poll_us: 0,
+            busy_poll_us: Some(0),
             data: PathBuf::from("."),
             levels: Levels::new(&Default::default(), 64 << 20),
             log_buffer_bytes: 1,
             connections_max: 1,
             open_files: Requirement::new(1, 0),
             interfaces: vec!["lockstep-none".into()],
-            bypass: BypassPlan::default(),
+            bypass: Vec::new(),
             cluster: None,
             feed: None,
         };

@@ -159,6 +159,8 @@ pub(crate) struct DataPath {
     pub(crate) nics: Vec<Rc<Attachment>>,
     /// The queues of all `nics`, in that order.
     pub(crate) queues: Vec<Rc<Queue>>,
+    /// The queue that is polled next. `None` if frames arrive by interrupt.
+    polled_queue: Option<usize>,
     /// Describes the first NIC.
     pub(crate) report: BypassReport,
     pub(crate) traffic: Traffic,
@@ -218,6 +220,7 @@ impl DataPath {
         let count = connections_max as usize;
         Ok(Self {
             queues: attachment.queues.clone(),
+            polled_queue: None,
             report: attachment.report(),
             nics: vec![attachment],
             traffic: setup.traffic,
@@ -296,6 +299,9 @@ impl DataPath {
             work += before.saturating_sub(self.held.len());
         }
         work += self.poll_queues(driver);
+        if work == 0 && self.poll_next_nic_queue() {
+            work += self.poll_queues(driver);
+        }
         self.offer_fresh(driver, handler);
         // The remaining work can wait until the clock is next read.
         if !has_time {
@@ -313,6 +319,24 @@ impl DataPath {
             self.scan(driver);
         }
         work
+    }
+
+    /// From now on, a duty cycle without frames polls the NIC.
+    pub(crate) fn start_polling(&mut self) {
+        self.queues.iter().for_each(|queue| queue.allow_polling());
+        self.polled_queue = Some(0);
+    }
+
+    /// Polls one queue, so that the thread's other agents wait for only one system call. Returns false if polling is
+    /// off.
+    fn poll_next_nic_queue(&mut self) -> bool {
+        let Some(at) = self.polled_queue.filter(|_| !self.queues.is_empty()) else {
+            return false;
+        };
+        self.queues[at].poll_nic();
+        self.polled_queue = Some((at + 1) % self.queues.len());
+        self.stats.nic_polls += 1;
+        true
     }
 
     /// Adds the connection to those with a pending timer.

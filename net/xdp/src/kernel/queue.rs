@@ -24,6 +24,7 @@ use super::nic::Nic;
 use super::program::ARRIVAL_BYTES;
 use lockstep_net::kernel::sockopt;
 use memmap2::{MmapMut, MmapOptions, MmapRaw};
+use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::io::Errno;
 use rustix::net::sockopt as xdp;
 use rustix::net::xdp::{
@@ -172,33 +173,10 @@ pub(crate) struct Queue {
     free: RefCell<Vec<u64>>,
     /// True if the NIC could not send at the last attempt, because it is switched off or gone.
     is_stuck: Cell<bool>,
-    polling: Cell<Polling>,
+    /// True after [`Queue::allow_polling`].
+    is_polled: Cell<bool>,
     /// See [`crate::frame::read`].
     pub(crate) allows_partial_checksum: bool,
-}
-
-/// Whether the calls in `kick` run the NIC's driver on this thread, instead of waking it up.
-#[derive(Copy, Clone, Eq, PartialEq, Debug)]
-enum Polling {
-    Off,
-    /// This number of calls in a row has sent nothing.
-    On {
-        empty_calls: u32,
-    },
-}
-
-impl Polling {
-    /// Many, because the driver may run on another core at this moment. They take some 0.1 ms, and only once.
-    const EMPTY_CALLS_MAX: u32 = 256;
-
-    /// Counts a call that should have sent frames. Returns false if polling sends nothing on this NIC.
-    fn works(&mut self, has_sent: bool) -> bool {
-        let Self::On { empty_calls } = self else {
-            return true;
-        };
-        *empty_calls = if has_sent { 0 } else { *empty_calls + 1 };
-        *empty_calls < Self::EMPTY_CALLS_MAX
-    }
 }
 
 /// Opens an AF_XDP socket that is not bound to a queue yet.
@@ -246,7 +224,7 @@ impl Queue {
             memory,
             free: RefCell::new((received..received + ring).map(|at| u64::from(at) * FRAME_BYTES as u64).collect()),
             is_stuck: Cell::new(false),
-            polling: Cell::new(Polling::Off),
+            is_polled: Cell::new(false),
             allows_partial_checksum: nic.driver == "veth",
         };
         for frame in 0..received {
@@ -254,14 +232,14 @@ impl Queue {
         }
         it.bind(nic.index, queue)?;
         if it.is_zero_copy() {
-            it.poll_nic();
+            it.allow_polling();
         }
         Ok(it)
     }
 
-    /// Makes the calls in `kick` run the NIC's driver on this thread. Otherwise each of them only causes an interrupt,
+    /// Makes `kick` and `poll_nic` run the NIC's driver on this thread. Otherwise each call only causes an interrupt,
     /// and the driver runs later on another core. Some drivers (Intel ice) need a call for each frame that is sent.
-    fn poll_nic(&self) {
+    pub(crate) fn allow_polling(&self) {
         const BUSY_POLL_BUDGET: c_int = 70;
         /// Without a time, the kernel does not poll for a socket. The calls return at once in any case.
         const TIME_US: u32 = 20;
@@ -271,16 +249,14 @@ impl Queue {
             // An older kernel does not have them, and then interrupts do the work.
             let _ = sockopt::set(&self.socket, libc::SOL_SOCKET, name, &[value]);
         }
-        self.polling.set(Polling::On { empty_calls: 0 });
+        self.is_polled.set(true);
     }
 
-    /// Some NICs have separate RX and TX interrupts (igb, `virtio_net`). Busy polling then runs
-    /// only the RX path, and the kernel does not wake the TX path. So responses would wait for up
-    /// to two seconds.
-    #[cold]
-    fn stop_polling_nic(&self) {
-        self.polling.set(Polling::Off);
-        let _ = sockopt::set(&self.socket, libc::SOL_SOCKET, PREFER_BUSY_POLL, &[0]);
+    /// Some NICs have separate interrupts for receiving and sending (igb, `virtio_net`). A `send` then only polls the
+    /// receiving side, and the kernel does not wake the other, so frames would wait for up to two seconds. `poll` wakes
+    /// it.
+    fn wake_sender(&self) {
+        let _ = rustix::event::poll(&mut [PollFd::new(&self.socket, PollFlags::OUT)], Some(&Timespec::default()));
     }
 
     fn bind(&self, interface: u32, queue: u32) -> io::Result<()> {
@@ -408,12 +384,8 @@ impl Queue {
             // again.
             self.is_stuck.set(matches!(result, Err(Errno::NETDOWN | Errno::NXIO)));
             let before = std::mem::replace(&mut pending, self.transmit.pending());
-            let mut polling = self.polling.get();
-            let works = result.is_err() || polling.works(pending < before);
-            self.polling.set(polling);
-            if !works {
-                self.stop_polling_nic();
-                continue;
+            if result.is_ok() && pending == before && self.is_polled.get() {
+                self.wake_sender();
             }
             if result != Err(Errno::AGAIN) || retries == 0 {
                 break;
@@ -422,8 +394,14 @@ impl Queue {
         }
         if self.fill.needs_wakeup() {
             // The NIC's driver waits for free frames, and there are some now.
-            let _ = rustix::net::recv(&self.socket, &mut [0u8; 0], RecvFlags::DONTWAIT);
+            self.poll_nic();
         }
+    }
+
+    /// After [`Queue::allow_polling`], makes the NIC's driver deliver the packets that this queue has received, both
+    /// ours and the kernel's. Never waits.
+    pub(crate) fn poll_nic(&self) {
+        let _ = rustix::net::recv(&self.socket, &mut [0u8; 0], RecvFlags::DONTWAIT);
     }
 }
 
@@ -491,18 +469,6 @@ mod tests {
             let all = sizes.bytes() * queues as usize;
             assert!(all <= FRAME_MEMORY_MAX as usize, "{queues}: {sizes:?}");
         }
-    }
-
-    /// Regression: the first zero-copy NIC, an emulated one, responded after 0.6 s. It has separate
-    /// RX and TX interrupts, and busy polling ran only the RX path.
-    #[test]
-    fn a_nic_that_sends_nothing_when_it_is_polled_is_woken_up_instead() {
-        let mut polling = Polling::On { empty_calls: 0 };
-        let busy_for_a_moment = [false, false, true, false, true];
-        assert!(busy_for_a_moment.into_iter().all(|sent| polling.works(sent)));
-        let calls = (1..).find(|_| !polling.works(false));
-        assert_eq!(calls, Some(Polling::EMPTY_CALLS_MAX));
-        assert!((0..100).all(|_| Polling::Off.works(false)));
     }
 
     /// Regression: a message went to a thousand sessions. The kernel sends only 32 frames per call,

@@ -18,6 +18,7 @@ use super::{driver, echoing, echoing_at, echoing_with, exchange, is_bypassed, li
 crate::on_bypass!(
     clients_over_ipv6_stay_with_the_kernel,
     sessions_beyond_the_limit_stay_with_the_kernel,
+    a_thread_that_does_not_park_polls_the_nic_only_on_request,
     kernel_has_a_short_rto_after_fallback,
     sessions_survive_a_nic_that_is_off_for_a_moment,
     nic_removal_spares_other_connections,
@@ -245,4 +246,21 @@ fn two_thousand_clients_come_and_go_while_the_data_path_changes(kind: Kind) {
     assert!(stats.taken > 100, "{stats:?}");
     assert_eq!(stats.bypassed, 0, "{stats:?}");
     assert_eq!(stats.taken, stats.returned + stats.reset, "{stats:?}");
+}
+
+/// A virtual NIC does not support polling, so this only counts the calls. The nightly task has an emulated one.
+fn a_thread_that_does_not_park_polls_the_nic_only_on_request(kind: Kind) {
+    let mut world = echoing(kind);
+    let (mut peer, id) = world.peer();
+    let idle_polls = |world: &mut World| {
+        world.run_until_idle();
+        let before = driver(world).bypass_stats().unwrap().nic_polls;
+        assert_eq!((0..10).map(|_| world.poll_once()).sum::<usize>(), 0);
+        driver(world).bypass_stats().unwrap().nic_polls - before
+    };
+    assert_eq!(idle_polls(&mut world), 0);
+    driver(&mut world).busy_poll(Duration::from_micros(50)).unwrap();
+    assert_eq!(idle_polls(&mut world), 10);
+    until_bypassed(&mut world, &mut peer, id);
+    exchange(&mut world, &mut peer);
 }

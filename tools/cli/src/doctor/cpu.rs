@@ -93,14 +93,14 @@ mod tests {
         Plan {
             cores: cores.to_vec(),
             spins: true,
-            busy_poll_us: 0,
+            busy_poll_us: Some(0),
             data: PathBuf::from("."),
             levels: lockstep_control::disk_space::Levels::new(&Default::default(), 64 << 20),
             log_buffer_bytes: 0,
             connections_max: 0,
             open_files: lockstep_node::descriptors::Requirement::new(0, 0),
             interfaces: Vec::new(),
-            bypass: Default::default(),
+            bypass: Vec::new(),
             cluster: None,
             feed: None,
         }

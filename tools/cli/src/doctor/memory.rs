@@ -175,14 +175,14 @@ mod tests {
         Plan {
             cores: vec![1],
             spins: true,
-            busy_poll_us: 0,
+            busy_poll_us: Some(0),
             data: PathBuf::from("."),
             levels: lockstep_control::disk_space::Levels::new(&Default::default(), 64 << 20),
             log_buffer_bytes: 64 << 20,
             connections_max: 1000,
             open_files: descriptors::Requirement::new(1000, 100),
             interfaces: Vec::new(),
-            bypass: Default::default(),
+            bypass: Vec::new(),
             cluster: None,
             feed: None,
         }

@@ -62,15 +62,22 @@ fn idle_restart(host: &Host) -> Finding {
     }
 }
 
-/// Busy polling applies only while a thread blocks on a socket, which a spinning venue never does.
-fn busy_poll(host: &Host, spins: bool, own_us: u32) -> Finding {
+/// The sysctl applies only while a thread blocks on a socket, which a spinning venue never does.
+fn busy_poll(host: &Host, spins: bool, own_us: Option<u32>) -> Finding {
     const NAME: &str = "busy polling";
+    let Some(own_us) = own_us else {
+        return Finding::warn(
+            NAME,
+            "network.busy_poll has no effect: a spinning thread polls only with kernel bypass, and a parked one only without",
+            "remove network.busy_poll, or change network.bypass",
+        );
+    };
     if own_us > 0 {
         return Finding::pass(NAME, format!("{own_us} µs (network.busy_poll)"));
     }
     match host.number("/proc/sys/net/core/busy_poll") {
         None => Finding::unknown(NAME, "not reported by the kernel"),
-        Some(_) if spins => Finding::pass(NAME, "not needed: a spinning venue never blocks on a socket"),
+        Some(_) if spins => Finding::pass(NAME, "off; a spinning venue can poll the NIC with kernel bypass"),
         Some(0) => Finding::warn(
             NAME,
             "off: a frame waits for its interrupt before it wakes the venue's thread",
@@ -162,9 +169,10 @@ mod tests {
         assert_eq!(idle_restart(&host).status, Status::Warn);
         // Regression: spinning venues got this advice too, although the setting has no effect for
         // them.
-        assert_eq!(busy_poll(&host, true, 0).status, Status::Pass);
-        assert_eq!(busy_poll(&host, false, 0).status, Status::Warn);
-        assert_eq!(busy_poll(&host, false, 50).status, Status::Pass);
+        assert_eq!(busy_poll(&host, true, Some(0)).status, Status::Pass);
+        assert_eq!(busy_poll(&host, false, Some(0)).status, Status::Warn);
+        assert_eq!(busy_poll(&host, false, Some(50)).status, Status::Pass);
+        assert_eq!(busy_poll(&host, true, None).status, Status::Warn);
     }
 
     #[test]

@@ -50,9 +50,10 @@ pub struct NetworkConfig {
     /// Network driver.
     #[serde(default)]
     pub driver: DriverChoice,
-    /// How long order entry's thread polls the NIC before it sleeps, so that a request does not wait for an interrupt.
-    /// Polling occupies the core. Requires Linux 6.9, the driver `io_uring` and the idle strategy `park`; has no effect
-    /// on a spinning thread or with kernel bypass.
+    /// Makes order entry's thread poll the NIC, so that a request does not wait for an interrupt. A spinning thread
+    /// needs kernel bypass for that, and polls all the time if this is above zero
+    /// ([bypass.md](../how-to/bypass.md#poll-the-nic)). A parked thread polls for this long before it sleeps; it needs
+    /// Linux 6.9 and the driver `io_uring`, without kernel bypass.
     #[serde(default, rename = "busy_poll", with = "Microseconds")]
     pub busy_poll_us: u32,
     /// Kernel bypass for order entry ([bypass.md](../how-to/bypass.md)).

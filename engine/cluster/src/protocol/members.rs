@@ -128,10 +128,11 @@ pub fn policy(stored: &StoredMembership) -> AcknowledgePolicy {
 }
 
 pub fn set(numbers: &NodeIds) -> NodeSet {
-    let nodes = numbers.iter().filter(|number| **number != 0);
-    let nodes: Vec<_> = nodes.map(|number| NodeId(*number)).collect();
+    let mut nodes = numbers.map(NodeId);
+    nodes.sort_unstable();
+    let unused = nodes.partition_point(|node| node.0 == 0);
     // All ids fit, and none is 0.
-    NodeSet::new(&nodes).unwrap_or_default()
+    NodeSet::new(&nodes[unused..]).unwrap_or_default()
 }
 
 /// Whether `node` votes now, or did before a change that is in progress.

@@ -115,7 +115,7 @@ pub(crate) struct Flow {
     /// True if [`Flow::handle_fin`] has consumed the peer's FIN.
     has_fin: bool,
     own_window: u32,
-    /// The peer's clock in its last segment.
+    /// `TS.Recent`: the peer's clock in the first segment after our last ACK.
     peer_clock: u32,
     /// Our clock for timestamps is this value plus the milliseconds since `started`.
     clock: u32,
@@ -265,7 +265,9 @@ impl Flow {
         let is_old = is_after(self.send_first, segment.acknowledgement);
         let scale = self.negotiated.window_scale.map_or(0, |scale| scale.peer);
         let window = u32::from(segment.window) << scale;
-        if let Some((clock, _)) = segment.timestamps {
+        // An ACK echoes the earliest segment that it covers (RFC 7323, section 4.3). By that, the peer can tell a late
+        // ACK from one for its retransmission.
+        if let Some((clock, _)) = segment.timestamps.filter(|_| self.unacked_segments == 0) {
             self.peer_clock = clock;
         }
         self.received_at = now;
@@ -448,7 +450,10 @@ impl Flow {
     pub(crate) fn poll_segment(&mut self, queued: usize, now: u64) -> Option<Outgoing> {
         let offset = self.cursor as usize;
         let waiting = queued - offset;
-        let whole = if offset < self.in_flight() { self.retransmission_bytes_max() } else { self.payload_bytes_max };
+        // A retransmission has no new bytes. A peer in user space that has the old ones would take it for a gap.
+        let unsent_again = self.in_flight().saturating_sub(offset);
+        let whole =
+            if unsent_again > 0 { self.retransmission_bytes_max().min(unsent_again) } else { self.payload_bytes_max };
         let window = (self.peer_window as usize).min(IN_FLIGHT_BYTES_MAX);
         let length = waiting.min(window.saturating_sub(offset)).min(whole);
         // Avoid the silly window syndrome: send no tiny segments into a nearly full window.

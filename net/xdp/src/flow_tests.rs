@@ -2,7 +2,7 @@
 //! duplicates and reorders segments. The connection moves between kernel and user space when the
 //! state machine requires it, and at random.
 
-use super::flow::{Arrival, Flow, RTO_US};
+use super::flow::{Arrival, Flow, FlowLimits, RTO_US};
 use super::frame::{ACK, FIN, FallbackReason, Header, RST, Segment};
 use crate::kernel::tcp_repair::{Negotiated, Saved, Scale};
 use lockstep_random::Random;
@@ -588,4 +588,68 @@ fn an_old_fin_changes_nothing() {
         fin.header.flags |= FIN;
         assert_only_acknowledged(&fin);
     }
+}
+
+/// One end of a link that is bypassed at both ends.
+struct LinkEnd {
+    flow: Flow,
+    queued: usize,
+    /// The frames in its receive ring.
+    ring: Vec<Sent>,
+}
+
+impl LinkEnd {
+    fn new(send_next: u32, receive_next: u32) -> Self {
+        let first = Sent { header: header(receive_next, send_next, 0), payload: Vec::new() };
+        let mut saved = saved(send_next, receive_next);
+        saved.negotiated.has_sack = true;
+        (saved.clock, saved.own_window) = (0, 1 << 16);
+        let mut flow = Flow::take_over(&saved, route(), &segment(&first), 0).unwrap();
+        flow.set_limits(&FlowLimits::PEER);
+        flow.has_seen_ack = true;
+        Self { flow, queued: 0, ring: Vec::new() }
+    }
+
+    /// Runs a duty cycle. Returns the number of segments with new bytes.
+    fn receive(&mut self, now: u64) -> usize {
+        let mut count = 0;
+        for sent in self.ring.drain(..) {
+            self.flow.count_frame(sent.payload.len() + 66, now);
+            let arrival = self.flow.handle_segment(&segment(&sent), 1 << 20, now).unwrap();
+            self.queued -= arrival.acknowledged as usize;
+            count += usize::from(arrival.has_payload);
+        }
+        count
+    }
+
+    fn send(&mut self, bytes: usize, to: &mut Self, now: u64) {
+        self.queued += bytes;
+        self.flow.handle_time(now).unwrap();
+        assert_eq!(self.flow.due_fallback(now), None, "after {now} µs");
+        while let Some(outgoing) = self.flow.poll_segment(self.queued, now) {
+            to.ring.push(Sent { header: outgoing.header, payload: vec![0; outgoing.length] });
+        }
+    }
+}
+
+/// Regression: a follower that stalled for 5 ms made its link fall back, although nothing was lost. It took the
+/// leader's retransmission for a gap, and the leader took its late ACK for a loss.
+#[test]
+fn a_link_stays_at_20_000_orders_a_second_through_stalls_and_a_burst() {
+    const APPEND_BYTES: usize = 418;
+    const REPLY_BYTES: usize = 100;
+    let (mut leader, mut follower) = (LinkEnd::new(1_000, 5_000), LinkEnd::new(5_000, 1_000));
+    let mut appends = 0;
+    for now in (0..2_000_000).step_by(50) {
+        leader.receive(now);
+        let burst = if now == 1_050_000 { 5_000 * 100 } else { 0 };
+        leader.send(APPEND_BYTES + burst, &mut follower, now);
+        // The stalls last 0, 2, 4 … 18 ms.
+        if now % 200_000 >= now / 200_000 * 2_000 {
+            let received = follower.receive(now);
+            appends += received;
+            follower.send(REPLY_BYTES * received.min(1), &mut leader, now);
+        }
+    }
+    assert!(appends > 35_000 && leader.queued <= APPEND_BYTES, "{appends} appends, {} bytes wait", leader.queued);
 }

@@ -130,6 +130,8 @@ pub(crate) struct Flow {
     retransmit_clock: u32,
     /// True if this or another peer has acknowledged bytes that user space sent.
     pub(crate) has_seen_ack: bool,
+    /// True for a link, whose retransmissions may take the kernel's route.
+    pub(crate) is_link: bool,
     /// When the next challenge ACK may be sent.
     challenge_ack_at: u64,
     received_at: u64,
@@ -190,6 +192,7 @@ impl Flow {
             tries: 0,
             retransmit_clock: 0,
             has_seen_ack: false,
+            is_link: false,
             challenge_ack_at: 0,
             received_at: now,
             limits: &FlowLimits::CLIENT,
@@ -389,7 +392,7 @@ impl Flow {
             // Without timestamps, an acknowledgement after one retransmission may belong to either copy.
             let tries_min = if segment.timestamps.is_some() { 1 } else { 2 };
             // The bytes arrived only after they were retransmitted.
-            if self.tries >= tries_min && !is_dsack && !was_late && self.negotiated.has_sack {
+            if self.tries >= tries_min && !is_dsack && !was_late && (self.negotiated.has_sack || self.is_link) {
                 self.record_loss(now);
             }
             self.has_seen_ack = true;
@@ -547,6 +550,12 @@ impl Flow {
     /// Returns whether the peer has sent no ACK for so long that our frames may not reach it.
     pub(crate) fn is_route_suspect(&self) -> bool {
         self.tries >= SUSPECT_TRIES
+    }
+
+    /// Returns whether the kernel should send this link's segments, because ours may not be leaving the host. Waiting
+    /// for the fallback would take longer than an election timeout. If they then arrive, that counts as a loss.
+    pub(crate) fn needs_kernel_route(&self) -> bool {
+        self.is_link && (self.is_route_suspect() || self.deferred_fallback == Some(FallbackReason::Loss))
     }
 
     /// Returns the reason for a deferred fallback, once that is due.

@@ -94,7 +94,7 @@ impl FallbackReason {
             Self::Paused => "reading from the connection was paused (backpressure)",
             Self::Closing => "the venue is closing the connection",
             Self::Requested => "an operator requested it",
-            Self::Ring => "its packets no longer reach user space",
+            Self::Ring => "the NIC does not deliver or send the packets of user space",
             Self::Busy => "the kernel had bytes in flight",
             Self::LongRoundTrip => "the round-trip time is too long",
             Self::Ecn => "it negotiated ECN; set net.ipv4.tcp_ecn=0 on this host",
@@ -109,7 +109,9 @@ impl FallbackReason {
             Self::Full => "network.bypass_sessions_max is reached",
             Self::Unreachable => "the other end acknowledged nothing",
             Self::PartialChecksum => "its packets come from this host, with unfinished checksums",
-            Self::Firewall => "a stateful firewall tracks it; set net.netfilter.nf_conntrack_tcp_be_liberal=1",
+            Self::Firewall => {
+                "a stateful firewall tracks it; set net.netfilter.nf_conntrack_tcp_be_liberal=1, and run `admin bypass on --all`"
+            }
             Self::NoVote => "only links between voters are bypassed",
         }
     }

@@ -431,12 +431,14 @@ impl DataPath {
     fn send<D: Lender>(&mut self, driver: &mut D, index: u32) {
         let connections = driver.parts().0;
         let queued = connections.out_length(index);
-        let flow = self.entries[index as usize].flow.as_ref();
-        let flow = flow.expect("a bypassed connection has a flow");
+        let entry = &self.entries[index as usize];
+        let flow = entry.flow.as_ref().expect("a bypassed connection has a flow");
         let reason = if connections.phase(index) != Phase::Open {
             Some(FallbackReason::Closing)
         } else if queued > self.limits.queued_bytes_max {
             Some(FallbackReason::Heavy)
+        } else if flow.is_link && !self.queues[entry.queue].can_send() {
+            Some(FallbackReason::Ring)
         } else {
             flow.due_fallback(self.now)
         };
@@ -470,11 +472,19 @@ impl DataPath {
             let sequences = Sequences { flushed, ..flow.sequences() };
             self.watcher.record(index, self.nics[entry.nic].nic.index, &flow.route, sequences);
             let payload = connections.out_bytes(index, segment.offset, segment.length);
-            queue.send(|out| {
+            let mut write = |out: &mut [u8]| {
                 let length = frame::write(out, &flow.route, &segment.header, payload);
                 self.capture.add(&out[..length], self.now);
                 length
-            });
+            };
+            if flow.needs_kernel_route() {
+                let mut out = [0; queue::SEND_BYTES_MAX];
+                let length = write(&mut out);
+                // If the kernel refuses it, the frame counts as lost.
+                let _ = self.returned.inject(&out[..length]);
+            } else {
+                queue.send(write);
+            }
             self.stats.frames_sent += 1;
             if flow.has_sent(queued) {
                 return self.arm_timer(index);

@@ -8,6 +8,7 @@ use crate::flow::{Flow, Outgoing};
 use crate::frame::{self, FallbackReason, Header, Route, Segment, Tuple, Unusual};
 use crate::kernel::tcp_repair::{self, FallbackError, Info};
 use crate::requests::{BypassCommand, BypassView};
+use crate::self_test;
 use crate::setup::Traffic;
 use crate::status::{BypassStats, PathStatus};
 use lockstep_net::lending::{Lender, Phase};
@@ -120,7 +121,9 @@ impl DataPath {
     fn record_fallback_reason(&mut self, index: u32, reason: FallbackReason) {
         let entry = &mut self.entries[index as usize];
         entry.reason = Some(reason);
-        entry.backoff.record_fallback(reason, self.now);
+        // A link lasts for weeks, and its route may come back.
+        let is_rerouted_link = entry.label.is_link() && reason == FallbackReason::OtherNic;
+        entry.backoff.record_fallback(if is_rerouted_link { FallbackReason::Loss } else { reason }, self.now);
     }
 
     fn register<D: Lender>(&mut self, driver: &mut D, index: u32) -> Result<(), FallbackReason> {
@@ -307,7 +310,9 @@ impl DataPath {
         let saved = tcp_repair::hold(stream, &info).map_err(|_| FallbackReason::Repair)?.ok_or(FallbackReason::Busy)?;
         match Flow::take_over(&saved, route, &segment, self.now) {
             Ok(mut flow) => {
-                flow.has_seen_ack = self.has_seen_ack;
+                flow.is_link = entry.label.is_link();
+                // A link has another way to detect that our frames do not arrive.
+                flow.has_seen_ack = self.has_seen_ack || flow.is_link;
                 flow.set_limits(self.limits);
                 self.watcher.record(index, self.nics[entry.nic].nic.index, &route, flow.sequences());
                 entry.flow = Some(flow);
@@ -489,6 +494,7 @@ impl DataPath {
         };
         if label.is_none() {
             self.is_off = matches!(command, BypassCommand::FallBack(_));
+            self.is_conntrack_strict = self_test::is_conntrack_strict();
         }
         let mut is_done = true;
         for at in 0..self.logged_in.len() {

@@ -18,6 +18,8 @@ crate::on_bypass!(
     a_forbidden_link_falls_back_until_it_is_allowed_again,
     a_frame_of_a_shared_nic_reaches_its_driver_whichever_reads_it,
     bytes_stay_intact_on_a_shared_nic,
+    a_link_whose_frames_do_not_arrive_continues_through_the_kernel,
+    a_link_returns_with_its_route,
     an_outgoing_link_is_bypassed_on_a_second_nic,
     a_link_that_a_strict_firewall_tracks_stays_with_the_kernel,
 );
@@ -89,6 +91,46 @@ fn a_forbidden_link_falls_back_until_it_is_allowed_again(kind: Kind) {
     assert_eq!(reason(&mut world, id), Some(FallbackReason::NoVote));
     assert_eq!(driver(&mut world).bypass_stats().unwrap().links, 0);
     world.driver.connections().allow_bypass(id, LINK);
+    until_bypassed(&mut world, &mut peer, id);
+}
+
+/// Regression: such a link fell back only after two seconds. By then the other node had closed it, and the next
+/// connection was bypassed again at once. Here the other host drops the frames of user space by their time to live.
+fn a_link_whose_frames_do_not_arrive_continues_through_the_kernel(kind: Kind) {
+    let mut world = peers_world(kind);
+    let (mut peer, id) = accept_link(&mut world);
+    until_bypassed(&mut world, &mut peer, id);
+    exchange(&mut world, &mut peer);
+    world.run_until_idle();
+    if let Err(error) = wire::try_run("nft add table ip t") {
+        return eprintln!("SKIP: this host has no nftables: {error}");
+    }
+    wire::run("nft add chain ip t output { type filter hook output priority 0 ; }");
+    wire::run("nft add rule ip t output ip ttl set 99");
+    world.topology.as_client(|| {
+        wire::run("nft add table ip t");
+        wire::run("nft add chain ip t input { type filter hook input priority 0 ; }");
+        wire::run("nft add rule ip t input ip ttl != 99 drop");
+    });
+    let before = driver(&mut world).bypass_stats().unwrap().frames_sent;
+    world.driver.send(id, b"append");
+    assert_eq!(world.read(&mut peer, 6), b"append");
+    let sent = driver(&mut world).bypass_stats().unwrap().frames_sent - before;
+    assert!(sent <= 4, "the append was sent {sent} times");
+    until(&mut world, "the fallback", |world, _| !is_bypassed(world, id));
+    exchange(&mut world, &mut peer);
+}
+
+/// Regression: a route through another NIC, however brief, kept a link in the kernel for as long as it lasted.
+fn a_link_returns_with_its_route(kind: Kind) {
+    let mut world = peers_world(kind);
+    let (mut peer, id) = world.peer();
+    wire::run("ip link add other0 type veth peer name other1");
+    wire::run("ip link set other0 up");
+    wire::run(&format!("ip route add {} dev other0", VirtualWire::CLIENT));
+    world.driver.connections().allow_bypass(id, LINK);
+    until(&mut world, "the reason is known", |world, _| reason(world, id) == Some(FallbackReason::OtherNic));
+    wire::run("ip link delete other0");
     until_bypassed(&mut world, &mut peer, id);
 }
 

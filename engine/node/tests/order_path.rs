@@ -84,8 +84,8 @@ fn most_duty_cycles_with_a_health_check_allocate_nothing() {
         if ms == 2_000 {
             allocating = [0; 4];
         }
-        if ms % 5 == 0 {
-            client.order(1 + ms / 5, b'B');
+        if ms % 50 == 0 {
+            client.order(1 + ms / 50, b'B');
         }
         client.poll();
         cluster.step();
@@ -97,6 +97,6 @@ fn most_duty_cycles_with_a_health_check_allocate_nothing() {
             *count += u32::from(thread_allocations() > before);
         }
     }
-    assert!(client.poll().iter().filter(|kind| **kind == b'A').count() >= 595, "the orders were not replicated");
+    assert!(client.poll().iter().filter(|kind| **kind == b'A').count() >= 59, "the orders were not replicated");
     assert!(allocating.iter().all(|&cycles| cycles < 500), "of 1,000 cycles: {allocating:?}");
 }

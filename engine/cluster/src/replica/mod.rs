@@ -379,6 +379,7 @@ impl<D: Driver> Consensus for Replica<D> {
                 // This node may have the only proof of a loss, which its peers must get before it exits.
                 self.check_loss();
                 self.send(now);
+                self.peers.flush_before_exit(&mut self.driver);
             }
             self.check_accepted_loss(checked.as_ref().err())?;
             checked?;

@@ -186,6 +186,39 @@ impl Peers {
     }
 }
 
+impl Peers {
+    /// Passes the queued bytes to the kernel before this node exits, and handles no more input. io_uring sends more on
+    /// a connection only after a poll, and the bypass only a few frames in each flush.
+    #[cold]
+    pub fn flush_before_exit(&self, driver: &mut impl Driver) {
+        const POLLS_MAX: usize = 100;
+        for _ in 0..POLLS_MAX {
+            if self.connections.iter().all(|connection| driver.send_pending(connection.id) == 0) {
+                return;
+            }
+            driver.poll(&mut Deaf);
+            driver.flush();
+        }
+    }
+}
+
+/// Ignores all events of a driver.
+struct Deaf;
+
+impl Handler for Deaf {
+    fn accepted(&mut self, _: &mut Connections, _: ListenerId, _: ConnectionId, _: SocketAddr) {}
+
+    fn connected(&mut self, _: &mut Connections, _: ConnectionId, _: Result<(), std::io::ErrorKind>) {}
+
+    fn received(&mut self, _: &mut Connections, _: ConnectionId, bytes: &[u8]) -> usize {
+        bytes.len()
+    }
+
+    fn sendable(&mut self, _: &mut Connections, _: ConnectionId) {}
+
+    fn closed(&mut self, _: &mut Connections, _: ConnectionId, _: CloseReason) {}
+}
+
 /// The functions that the driver calls.
 #[derive(Debug)]
 pub struct Callbacks<'a> {

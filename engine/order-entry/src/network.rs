@@ -281,12 +281,16 @@ impl Sockets {
         }
         match self.with_bypass(limits) {
             Err(error) if self.bypass == BypassChoice::Auto => {
-                let is_for_peers = matches!(self.purpose, Purpose::Peers);
-                self.log_refusal(&error, if is_for_peers { "links to peers" } else { "clients' connections" });
+                self.log_refusal(&error, self.connections());
                 HostDriver::new(self.kind, limits)
             }
             driver => driver,
         }
+    }
+
+    /// For the event log.
+    fn connections(&self) -> &'static str {
+        if matches!(self.purpose, Purpose::Peers) { "links to peers" } else { "clients' connections" }
     }
 
     fn log_refusal(&self, error: &dyn Display, connections: &str) {
@@ -352,7 +356,7 @@ impl Network for Sockets {
         if !self.busy_poll.is_zero()
             && let Err(error) = driver.busy_poll(self.busy_poll)
         {
-            tracing::warn!(%error, "network.busy_poll has no effect");
+            tracing::warn!(%error, "network.busy_poll has no effect on {}", self.connections());
         }
         Ok(driver)
     }

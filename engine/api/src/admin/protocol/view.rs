@@ -396,6 +396,8 @@ pub struct BypassStatus {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BypassLink {
     pub node: u64,
+    /// The NIC on which it may be bypassed.
+    pub interface: String,
     /// True for kernel bypass, false for the kernel data path.
     pub bypass: bool,
     /// The reason for its last fallback.

@@ -23,22 +23,24 @@ pub struct BypassControl {
 }
 
 impl BypassControl {
-    /// Sends a command to each driver that has kernel bypass. Returns how the first one is attached, and all responses.
-    pub(crate) async fn ask(&self, command: BypassCommand) -> Result<(&BypassReport, Vec<BypassView>), Problem> {
+    /// Sends a command to each driver that has kernel bypass. Returns how each is attached, and its response.
+    pub(crate) async fn ask(&self, command: BypassCommand) -> Result<Vec<(&BypassReport, BypassView)>, Problem> {
         // Only clients are captured.
         let peers = self.peers.as_ref().filter(|_| command != BypassCommand::Capture);
         let drivers = Vec::from_iter(self.clients.iter().chain(peers));
         if drivers.is_empty() {
             return Err(views::not_found("kernel bypass is off (`network.bypass` in the configuration)"));
         }
-        let report = drivers.iter().find_map(|requests| requests.report()).ok_or_else(|| {
-            views::not_found("kernel bypass is unavailable on this host; see the event log for the cause")
-        })?;
         let mut responses = Vec::new();
-        for requests in drivers.into_iter().filter(|requests| requests.report().is_some()) {
-            responses.push(self.ask_one(requests, command).await?);
+        for requests in drivers {
+            if let Some(report) = requests.report() {
+                responses.push((report, self.ask_one(requests, command).await?));
+            }
         }
-        Ok((report, responses))
+        if responses.is_empty() {
+            return Err(views::not_found("kernel bypass is unavailable on this host; see the event log for the cause"));
+        }
+        Ok(responses)
     }
 
     async fn ask_one(&self, requests: &BypassRequests, command: BypassCommand) -> Result<BypassView, Problem> {

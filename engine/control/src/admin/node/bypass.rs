@@ -11,7 +11,7 @@ use lockstep_api::admin::protocol::{
     BypassLink, BypassSession, BypassStatus, ENTRIES_MAX, PacketsView, Problem, ProblemCode, SetBypass,
 };
 use lockstep_net::BypassLabel;
-use lockstep_xdp::{BypassCommand, BypassView, XdpMode};
+use lockstep_xdp::{BypassCommand, BypassReport, BypassView, XdpMode};
 
 impl CommandContext {
     pub(crate) async fn set_bypass(&mut self, set: &SetBypass, identity: &str) -> Result<BypassStatus, Problem> {
@@ -67,8 +67,7 @@ impl CommandContext {
     pub(crate) async fn capture_packets(&mut self, identity: &str) -> Result<PacketsView, Problem> {
         /// Requests within this interval belong to one capture, which is logged once.
         const SAME_CAPTURE_NS: u64 = 5_000_000_000;
-        let (_, responses) = self.bypass.ask(BypassCommand::Capture).await?;
-        let response = &responses[0];
+        let (_, response) = self.bypass.ask(BypassCommand::Capture).await?.remove(0);
         let now_ns = self.bypass.steps.now_ns();
         let last_ns = std::mem::replace(&mut self.bypass.captured_at_ns, now_ns);
         if last_ns == 0 || now_ns - last_ns > SAME_CAPTURE_NS {
@@ -79,14 +78,15 @@ impl CommandContext {
 
     /// Executes `command`, and returns the resulting status.
     pub(super) async fn bypass_status(&mut self, command: BypassCommand) -> Result<BypassStatus, Problem> {
-        let (report, responses) = self.bypass.ask(command).await?;
+        let responses = self.bypass.ask(command).await?;
+        let (report, _) = responses[0];
         let (mut sessions, links) = connections(&responses);
         let users = views::users(&self.queries, &Vec::from_iter(sessions.iter().map(|it| it.session))).await?;
         for session in &mut sessions {
             session.user = users.get(&session.session).cloned().unwrap_or_default();
         }
-        let sum = |of: fn(&BypassView) -> u64| responses.iter().map(of).sum();
-        let last_failure = responses.iter().find_map(|it| it.stats.last_failure);
+        let sum = |of: fn(&BypassView) -> u64| responses.iter().map(|(_, view)| of(view)).sum();
+        let last_failure = responses.iter().find_map(|(_, view)| view.stats.last_failure);
         Ok(BypassStatus {
             interface: report.nic.name.clone(),
             native: report.mode == XdpMode::Native,
@@ -109,16 +109,17 @@ impl CommandContext {
 
 /// One entry for each session, without its user, and one for each peer. A driver may still list the previous connection
 /// of one that has connected again.
-fn connections(responses: &[BypassView]) -> (Vec<BypassSession>, Vec<BypassLink>) {
+fn connections(responses: &[(&BypassReport, BypassView)]) -> (Vec<BypassSession>, Vec<BypassLink>) {
     let (mut sessions, mut links) = (Vec::new(), Vec::new());
-    for &(label, path_status) in responses.iter().flat_map(|it| &it.connections) {
+    let all = responses.iter().flat_map(|(report, view)| view.connections.iter().map(|it| (&report.nic.name, *it)));
+    for (nic, (label, path_status)) in all {
         let bypass = path_status.is_bypassed;
         let reason = path_status.reason.map(|reason| reason.text().to_owned());
         match label {
             BypassLabel::Session(session) => {
                 sessions.push(BypassSession { session, user: String::new(), bypass, reason })
             }
-            BypassLabel::Link(node) => links.push(BypassLink { node, bypass, reason }),
+            BypassLabel::Link(node) => links.push(BypassLink { node, interface: nic.clone(), bypass, reason }),
         }
     }
     sessions.sort_by_key(|it| (it.session, !it.bypass));

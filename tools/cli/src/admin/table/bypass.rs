@@ -14,8 +14,10 @@ pub fn status(view: &BypassStatus) -> String {
     table.extend(view.sessions.iter().map(|it| {
         vec![it.session.to_string(), it.user.clone(), data_path(it.bypass), it.reason.clone().unwrap_or_default()]
     }));
-    let mut links = Table::new(["link to node", "data path", "last fallback reason"]).align_numbers();
-    let row = |it: &BypassLink| vec![it.node.to_string(), data_path(it.bypass), it.reason.clone().unwrap_or_default()];
+    let mut links = Table::new(["link to node", "NIC", "data path", "last fallback reason"]).align_numbers();
+    let row = |it: &BypassLink| {
+        vec![it.node.to_string(), it.interface.clone(), data_path(it.bypass), it.reason.clone().unwrap_or_default()]
+    };
     links.extend(view.links.iter().map(row));
     let links = if view.links.is_empty() { String::new() } else { format!("{links}\n") };
     let failures = view

@@ -106,6 +106,7 @@ const PARTS: &[Part] = &[
         OneCore, Conditional(&KERNEL, |sh| qemu::run(sh, "linux-image-cloud-amd64", (6, 1)))),
     part("qemu-6.12", "the same on Linux 6.12",
         TwoCores, Conditional(&KERNEL, |sh| qemu::run(sh, "linux-image-6.12-cloud-amd64", (6, 12)))),
+    part("zero-copy", "AF_XDP zero copy and NIC polling on two emulated NICs", TwoCores, Conditional(&KERNEL, zero_copy)),
 ];
 
 /// The units, the guides whose commands the check runs, and the code that talks to systemd.
@@ -156,6 +157,8 @@ const KERNEL: Covered = Covered {
         "tools/cli/tests/processes/host/bypass.rs",
         "tools/cli/tests/processes/host/bypass_preflight.rs",
         "tools/cli/tests/processes/host/reset_watcher.rs",
+        "tools/cli/tests/processes/host/bypass_links.rs",
+        "tools/checks/trials/zero_copy.sh",
         "tools/checks/xtask/src/qemu.rs",
     ],
     crates: &["io-uring"],
@@ -339,6 +342,15 @@ fn neighbours(sh: &Shell) -> Result<()> {
     release_binary(sh)?;
     let dev = dev_binary(sh)?;
     Ok(cmd!(sh, "{dev} bench neighbours").run()?)
+}
+
+fn zero_copy(sh: &Shell) -> Result<()> {
+    let lockstep = release_binary(sh)?;
+    let directory = target_dir(sh).join("zero-copy");
+    for (nic, mode) in [("igb", "park"), ("igb", "poll"), ("virtio", "park"), ("virtio", "poll")] {
+        cmd!(sh, "tools/checks/trials/zero_copy.sh {lockstep} {nic} {mode} {directory}").run()?;
+    }
+    Ok(())
 }
 
 /// Only the host's noise may make the run invalid.

@@ -1,12 +1,13 @@
 """A pair of network interfaces like a veth pair, with a delay between them. Not every kernel has netem.
 
-A relay copies Ethernet frames between two TAP devices, so the kernel's TCP sees the delay. The relay neither drops nor reorders
-frames. It is a process of its own, because a thread would wait for the trial's interpreter lock.
+A relay copies Ethernet frames between two TAP devices, so the kernel's TCP sees the delay. The relay drops and reorders
+frames only on request. It is a process of its own, because a thread would wait for the trial's interpreter lock.
 """
 
 import errno
 import fcntl
 import os
+import random
 import select
 import struct
 import subprocess
@@ -19,6 +20,8 @@ TUNSETIFF, IFF_TAP, IFF_NO_PI = 0x400454CA, 0x0002, 0x1000
 FRAME_BYTES_MAX = 65_536
 #: The kernel drops the frames that exceed a device's queue while the relay waits for a core.
 QUEUE_FRAMES = 10_000
+#: A reordered frame is this much later than the others.
+REORDERING_SECONDS = 0.002
 
 
 class DelayLine:
@@ -32,8 +35,17 @@ class DelayLine:
 
     def set_delay(self, seconds):
         """Delays each later frame by `seconds`, in both directions."""
-        print(seconds, file=self.relay.stdin, flush=True)
-        assert self.relay.stdout.readline(), "the relay has exited"
+        self._set(seconds, 0, 0)
+
+    def set_faults(self, loss, reordering):
+        """Sets the probabilities for each later frame, without a delay. Returns the number of faults since the last change."""
+        return self._set(0, loss, reordering)
+
+    def _set(self, *values):
+        print(*values, file=self.relay.stdin, flush=True)
+        faults = self.relay.stdout.readline()
+        assert faults, "the relay has exited"
+        return int(faults)
 
     def close(self):
         self.relay.communicate()
@@ -47,24 +59,31 @@ def open_tap(name):
 
 
 def relay(first, second):
-    """Runs until the end of the standard input, each line of which sets the delay."""
+    """Runs until the end of the standard input, each line of which sets the delay and the probabilities of the faults."""
     peers = {first: second, second: first}
-    delay = 0
-    # The due time, the destination and the bytes of each frame.
-    in_flight = deque()
+    delay = loss = reordering = faults = 0
+    # The due time, the destination and the bytes of each frame, and the same for those that are overtaken.
+    queues = in_flight, overtaken = deque(), deque()
     while True:
-        timeout = max(0, in_flight[0][0] - time.monotonic()) if in_flight else None
+        timeout = min((max(0, queue[0][0] - time.monotonic()) for queue in queues if queue), default=None)
         for source in select.select([sys.stdin, *peers], [], [], timeout)[0]:
             if source in peers:
-                in_flight.append((time.monotonic() + delay, peers[source], os.read(source, FRAME_BYTES_MAX)))
+                frame, chance = os.read(source, FRAME_BYTES_MAX), random.random()
+                faults += chance < loss + reordering
+                if chance >= loss + reordering:
+                    in_flight.append((time.monotonic() + delay, peers[source], frame))
+                elif chance >= loss:
+                    overtaken.append((time.monotonic() + delay + REORDERING_SECONDS, peers[source], frame))
             elif line := sys.stdin.readline():
-                delay = float(line)
-                print("set", flush=True)
+                delay, loss, reordering = map(float, line.split())
+                print(faults, flush=True)
+                faults = 0
             else:
                 return
-        while in_flight and in_flight[0][0] <= time.monotonic():
-            _, tap, frame = in_flight.popleft()
-            deliver(tap, frame)
+        for queue in queues:
+            while queue and queue[0][0] <= time.monotonic():
+                _, tap, frame = queue.popleft()
+                deliver(tap, frame)
 
 
 def deliver(tap, frame):

@@ -24,7 +24,7 @@ def ip(*words):
 class Network:
     """Addresses: node N is 10.87.1.N for the other nodes and 10.87.2.N for clients."""
 
-    def __init__(self, nodes):
+    def __init__(self, nodes, are_distant=False):
         self.holders = {}
         self.delay_lines = {}
         self.muted = []
@@ -34,10 +34,10 @@ class Network:
             ip("link", "set", "dev", bridge, "up")
         ip("address", "add", "10.87.2.254/24", "dev", CLIENTS)
         for node in nodes:
-            self.add(node)
+            self.add(node, are_distant)
 
     def add(self, node, is_distant=False):
-        """Only a distant node supports `set_round_trip`."""
+        """Only a distant node supports `set_round_trip` and `set_faults`."""
         # The namespace lives as long as this process, which ends with ours: it waits for input.
         holder = subprocess.Popen(["unshare", "--net", "cat"], stdin=subprocess.PIPE,
                                   stdout=subprocess.DEVNULL)
@@ -73,6 +73,10 @@ class Network:
         """Sets a distant node's round trip to the clients and the nearby nodes. Between two distant nodes, the times add up."""
         for line in self.delay_lines[node]:
             line.set_delay(seconds / 2)
+
+    def set_faults(self, node, loss=0, reordering=0):
+        """Sets the probabilities for each frame from or to a node. Returns the number of faults since the last change."""
+        return sum(line.set_faults(loss, reordering) for line in self.delay_lines[node])
 
     def measure_round_trip(self, node, peer):
         """The seconds in which the kernel of `peer` refuses a TCP connection from `node`. The first attempt may include ARP."""

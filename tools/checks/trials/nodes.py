@@ -29,6 +29,8 @@ class Node:
         self.number, self.directory = number, directory
         #: Its number in the Network. After a fail-back, a host has a node with a new id.
         self.host = host or number
+        #: The binary that serves, if it is not the cluster's.
+        self.binary = None
         self.process = None
         self.config = directory / "venue.toml"
         self.log = directory / "serve.log"
@@ -40,7 +42,8 @@ class Node:
 
 
 class Cluster:
-    def __init__(self, binary, directory, network, count, users, policy="durable", disk_mib=0, is_funded=False):
+    def __init__(self, binary, directory, network, count, users, policy="durable", disk_mib=0, is_funded=False, earlier=None):
+        """`earlier` is a binary with which the nodes begin."""
         self._prepare(binary, directory, network)
         self.users, self.policy = users, policy
         self.is_funded = is_funded
@@ -50,6 +53,7 @@ class Cluster:
         self.addresses = []
         for number in range(1, count + 1):
             node = self._create(number)
+            node.binary = earlier
             if disk_mib:
                 # It disappears with the namespace of this process.
                 (node.directory / "data").mkdir()
@@ -164,7 +168,7 @@ class Cluster:
                 f'password_argon2id = "{self.password_hash}"\n')
 
     def _command(self, node, *words):
-        words = [self.binary, *words, "--config", str(node.config)]
+        words = [node.binary or self.binary, *words, "--config", str(node.config)]
         return subprocess.run(words, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
 
     def run(self, number, *words):
@@ -178,7 +182,7 @@ class Cluster:
         with open(node.log, "a") as log:
             node.log_start = log.tell()
             node.process = subprocess.Popen(
-                [*self.network.inside(node.host), self.binary, "serve", "--end-with-parent",
+                [*self.network.inside(node.host), node.binary or self.binary, "serve", "--end-with-parent",
                  "--config", str(node.config)],
                 stdout=log, stderr=subprocess.STDOUT)
 

@@ -1,12 +1,12 @@
 """Trials of a cluster with real processes: nodes are killed, frozen, partitioned and restarted while clients trade.
 
-Usage: trial.py BINARY DIRECTORY [TRIAL…] [--seed N]
+Usage: trial.py BINARY DIRECTORY [TRIAL…] [--seed N] [--earlier BINARY]
 Needs root to create a network namespace for each node; otherwise it prints SKIP and the reason. DIRECTORY is recreated and keeps
 journals, logs and histories.
 
 The names are those of published fault injection trials: isolated events, parallel events, changing variables, partition in
 halves, stop and start. After each trial all nodes must have the same state and log, and `checker.py` must find the clients'
-history linearizable. A funded trial also has transfers, which `ledger.py` checks. `wallet.py` describes its own trial.
+history linearizable. A funded trial also has transfers, which `ledger.py` checks. `wallet.py` and `bypass_trial.py` describe their own trials.
 Exit code 0 only if nothing failed.
 """
 
@@ -23,6 +23,7 @@ import traceback
 from contextlib import closing
 from pathlib import Path
 
+from bypass_trial import BypassCluster, bypassed_links
 from checker import check_history
 from network import Network
 from nodes import PASSWORD, Cluster
@@ -42,11 +43,12 @@ TRIAL_SECONDS_MAX = 600
 class Trial:
     """One cluster with its clients."""
 
-    def __init__(self, binary, directory, seed, nodes, policy="durable", disk_mib=0, is_funded=False):
+    def __init__(self, binary, directory, seed, nodes, policy="durable", disk_mib=0, is_funded=False, has_bypass=False, earlier=None):
         self.directory = directory
         directory.mkdir()
-        self.network = Network(range(1, nodes + 1))
-        self.cluster = Cluster(binary, directory, self.network, nodes, USERS, policy, disk_mib, is_funded)
+        self.network = Network(range(1, nodes + 1), are_distant=has_bypass)
+        kind = BypassCluster if has_bypass else Cluster
+        self.cluster = kind(binary, directory, self.network, nodes, USERS, policy, disk_mib, is_funded, earlier)
         self.random = random.Random(f"{seed} {directory.name}")
         self.treasurer = Treasurer(self.cluster, seed) if is_funded else None
 
@@ -285,6 +287,7 @@ TRIALS = {
     "operator_commands_replicated": (operator_commands, {"nodes": 3, "policy": "replicated"}),
     # A file system of its own for each node.
     "full_disk": (full_disk, {"nodes": 3, "disk_mib": 96}),
+    "bypassed_links": (bypassed_links, {"nodes": 3, "policy": "replicated", "has_bypass": True}),
     "wallet": (wallet, {"nodes": 4}),
     "wallet_on_disk": (wallet_on_disk, {"nodes": 4}),
 }
@@ -294,12 +297,14 @@ def time_out(*_):
     raise AssertionError(f"the trial did not end within {TRIAL_SECONDS_MAX} s")
 
 
-def run(binary, directory, chosen, seed):
+def run(binary, directory, chosen, seed, earlier):
     failed = 0
     signal.signal(signal.SIGALRM, time_out)
     for name, (scenario, cluster) in TRIALS.items():
         if chosen and name not in chosen:
             continue
+        if scenario is bypassed_links:
+            cluster = cluster | {"earlier": earlier}
         began = time.monotonic()
         # It repeats, because the clean-up may hang too.
         signal.setitimer(signal.ITIMER_REAL, TRIAL_SECONDS_MAX, 60)
@@ -325,13 +330,14 @@ def main():
     parser.add_argument("directory", type=Path)
     parser.add_argument("trials", nargs="*", choices=[[], *TRIALS])
     parser.add_argument("--seed", type=int, default=0, help="chooses the random faults and commands")
+    parser.add_argument("--earlier", type=os.path.abspath, help="the release from which bypassed_links upgrades; by default BINARY")
     parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     if not arguments.inside:
         if os.geteuid() != 0:
             print("SKIP: a network for each node needs root")
             return 0
-        if missing := [tool for tool in ("ip", "unshare", "nsenter", "mount") if not shutil.which(tool)]:
+        if missing := [tool for tool in ("ip", "ss", "unshare", "nsenter", "mount") if not shutil.which(tool)]:
             print(f"SKIP: not installed: {', '.join(missing)}")
             return 0
         words = ["unshare", "--net", "--mount", sys.executable, __file__, "--inside"]
@@ -340,7 +346,8 @@ def main():
     subprocess.run(["mount", "-t", "tmpfs", "none", "/dev/shm"], check=True)
     shutil.rmtree(arguments.directory, ignore_errors=True)
     arguments.directory.mkdir(parents=True)
-    return 1 if run(arguments.binary.absolute(), arguments.directory.absolute(), arguments.trials, arguments.seed) else 0
+    failed = run(arguments.binary.absolute(), arguments.directory.absolute(), arguments.trials, arguments.seed, arguments.earlier)
+    return 1 if failed else 0
 
 
 if __name__ == "__main__":

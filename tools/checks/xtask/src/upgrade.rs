@@ -22,7 +22,17 @@ pub fn nightly(sh: &Shell) -> Result<()> {
     test(sh, &build(sh, "HEAD", Some(TRIAL_PATCH))?, "the_trial_build")?;
     let (binary, commit) = build_previous_release(sh)?;
     test(sh, &binary, "a_release")?;
-    trial(sh, "upgrade", &binary, commit)
+    trial(sh, "upgrade", &binary, commit)?;
+    bypassed_links(sh, &binary)
+}
+
+/// The trial of kernel bypass between voters, with a rolling upgrade from `earlier`.
+fn bypassed_links(sh: &Shell, earlier: &Path) -> Result<()> {
+    let lockstep = release_binary(sh)?;
+    let output = target_dir(sh).join("trials/upgrade_to_bypass");
+    let seed = fresh_seed()?.to_string();
+    let command = cmd!(sh, "timeout 1800 python3 tools/checks/trials/trial.py {lockstep} {output} bypassed_links");
+    Transcript::of(command.args(["--seed", &seed, "--earlier"]).arg(earlier))?.check_skips(&[])
 }
 
 pub fn distance(sh: &Shell) -> Result<()> {

@@ -50,6 +50,8 @@ pub(crate) struct FlowLimits {
     /// The token bucket for both directions together.
     burst_bytes: u64,
     bytes_per_ms: u64,
+    /// What a frame of up to [`SHORT_FRAME_BYTES_MAX`] counts as. `None`: its length.
+    short_frame_bytes: Option<usize>,
     /// Highest number of bytes that are unacknowledged or waiting.
     pub(crate) queued_bytes_max: usize,
     /// A received segment of this length, or as many unread bytes, prevent a takeover.
@@ -59,17 +61,27 @@ pub(crate) struct FlowLimits {
 impl FlowLimits {
     /// Other sessions' packets wait behind a burst in the NIC's ring, so it must be short. So are the requests of a
     /// latency-sensitive session.
-    pub(crate) const CLIENT: Self =
-        Self { burst_bytes: 32 << 10, bytes_per_ms: 64 << 10, queued_bytes_max: 64 << 10, heavy_bytes_min: 1 << 10 };
+    pub(crate) const CLIENT: Self = Self {
+        burst_bytes: 32 << 10,
+        bytes_per_ms: 64 << 10,
+        short_frame_bytes: None,
+        queued_bytes_max: 64 << 10,
+        heavy_bytes_min: 1 << 10,
+    };
 
-    /// The burst holds the batches of several thousand orders. The rate is twice that of 20,000 lone orders a second.
-    /// It is low, because with full batches the kernel's segmentation offload costs less than a frame for each 1,500
-    /// bytes.
-    pub(crate) const PEER: Self =
-        Self { burst_bytes: 1 << 20, bytes_per_ms: 32 << 10, queued_bytes_max: 1 << 20, heavy_bytes_min: usize::MAX };
+    /// The burst holds the batches of several thousand orders. Short frames are what the bypass is good at, so they
+    /// count little. A stream of full ones costs less with the kernel's segmentation offload, so the rate is low.
+    pub(crate) const PEER: Self = Self {
+        burst_bytes: 1 << 20,
+        bytes_per_ms: 8 << 10,
+        short_frame_bytes: Some(32),
+        queued_bytes_max: 1 << 20,
+        heavy_bytes_min: usize::MAX,
+    };
 }
 
-/// A shorter frame of the peer counts as this many bytes, because each one takes a slot in the NIC's ring.
+const SHORT_FRAME_BYTES_MAX: usize = 1_024;
+/// A shorter frame of a client counts as this many bytes, because each one takes a slot in the NIC's ring.
 const FRAME_BYTES_MIN: usize = 128;
 
 /// The result of a received segment.
@@ -432,7 +444,7 @@ impl Flow {
 
     /// Counts bytes, to recognise connections with much data.
     fn count(&mut self, bytes: usize, now: u64) {
-        let bytes = bytes as u64;
+        let bytes = self.limits.short_frame_bytes.filter(|_| bytes <= SHORT_FRAME_BYTES_MAX).unwrap_or(bytes) as u64;
         let earned = (now - self.allowance_at) * self.limits.bytes_per_ms / 1_000;
         self.allowance = (self.allowance + earned).min(self.limits.burst_bytes);
         self.allowance_at = now;

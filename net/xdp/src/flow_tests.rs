@@ -653,3 +653,21 @@ fn a_link_stays_at_20_000_orders_a_second_through_stalls_and_a_burst() {
     }
     assert!(appends > 35_000 && leader.queued <= APPEND_BYTES, "{appends} appends, {} bytes wait", leader.queued);
 }
+
+/// Regression: a saturated link slowed down until it was just within its limit, and so stayed bypassed. The cluster
+/// then took fewer orders than through the kernel.
+#[test]
+fn a_link_with_a_stream_of_full_batches_falls_back() {
+    let (mut leader, mut follower) = (LinkEnd::new(1_000, 5_000), LinkEnd::new(5_000, 1_000));
+    let fell_back = (0..1_000_000).step_by(1_000).find(|&now| {
+        leader.receive(now);
+        leader.send(20_000, &mut follower, now);
+        follower.receive(now);
+        let is_heavy = [&leader, &follower].iter().any(|end| end.flow.due_fallback(now) == Some(FallbackReason::Heavy));
+        if !is_heavy {
+            follower.send(100, &mut leader, now);
+        }
+        is_heavy
+    });
+    assert!(fell_back.is_some_and(|now| now > 50_000), "{fell_back:?}");
+}

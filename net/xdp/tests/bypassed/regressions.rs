@@ -182,6 +182,8 @@ fn a_client_with_offloaded_checksums_stays_with_the_kernel(kind: Kind) {
     wire::run(&format!("ip link add link {} name {MACVLAN} type macvlan mode bridge", wire::NIC));
     wire::run(&format!("ip address add {}/24 dev {MACVLAN}", wire::VENUE));
     wire::run(&format!("ip link set {MACVLAN} up"));
+    // Otherwise the NIC below it may answer first, and then gets the client's frames.
+    wire::run(&format!("ip link set {} arp off", wire::NIC));
     wire::set_gro(MACVLAN, false);
     let setup = BypassSetup { nic: MACVLAN.to_owned(), ..bypass_setup() };
     let venue = HostDriver::with_bypass(kind.of_kernel(), &limits(), &setup).unwrap();

@@ -75,7 +75,13 @@ fn a_link_stays_through_a_burst_and_falls_back_when_it_is_saturated(kind: Kind) 
     // On a busy host, a late acknowledgement may look like a loss.
     let reasons = [(); 3].map(|()| transfer(512 << 10));
     assert!(reasons.contains(&None) && !reasons.contains(&Some(FallbackReason::Heavy)), "{reasons:?}");
-    assert_eq!(transfer(2 << 20), Some(FallbackReason::Heavy));
+
+    let backlog = pattern(0, 2 << 20);
+    until_bypassed(&mut world, &mut peer, id);
+    assert_eq!(world.driver.send(id, &backlog), backlog.len());
+    until(&mut world, "the fallback", |world, _| !is_bypassed(world, id));
+    assert_eq!(reason(&mut world, id), Some(FallbackReason::Heavy));
+    assert!(world.read(&mut peer, backlog.len()) == backlog);
     until_bypassed(&mut world, &mut peer, id);
 }
 

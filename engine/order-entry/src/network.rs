@@ -1,6 +1,6 @@
 //! The source of a node's connections: the host's sockets, or an in-memory network.
 
-use lockstep_api::config::{AgentName, BypassChoice, Config, DriverChoice, GatewayConfig, Idle, NetworkConfig};
+use lockstep_api::config::{AgentName, BypassChoice, Config, DriverChoice, GatewayConfig, NetworkConfig};
 use lockstep_net::{
     BypassLabel, DatagramSocket, Driver, DriverKind, Endpoint, Limits, MemoryDriver, MemoryNetwork, NetError,
     ReservedAddress,
@@ -181,8 +181,7 @@ impl Sockets {
     /// `quick_close`, the kernel closes a killed process's io_uring sockets only after 15 to 20 ms, which would delay
     /// the election by that long.
     fn of_peers(config: &Config, has_quick_close: bool) -> Self {
-        let mut threads = config.threads.iter();
-        let parks = threads.any(|thread| thread.agents.contains(&AgentName::Consensus) && thread.idle == Idle::Park);
+        let parks = config.parks(AgentName::Consensus);
         let clients = Self::of_clients(&config.network);
         let interface = config.cluster.bypass_interface.clone();
         Self {

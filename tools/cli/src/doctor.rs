@@ -28,7 +28,7 @@ use clap::Args;
 use cluster::ClusterPlan;
 use finding::{Finding, Status};
 use host::Host;
-use lockstep_api::config::{BypassChoice, Config, DiskConfig, Idle, JournalConfig};
+use lockstep_api::config::{AgentName, BypassChoice, Config, DiskConfig, Idle, JournalConfig};
 use lockstep_control::disk_space::Levels;
 use lockstep_node::descriptors::Requirement;
 use lockstep_node::feed::{Ports, check_addresses};
@@ -98,7 +98,7 @@ impl Plan {
             };
         };
         let wants_bypass = arguments.bypass || config.network.bypass != BypassChoice::Off;
-        let can_poll = if bypass::order_entry_parks(config) {
+        let can_poll = if config.parks(AgentName::OrderEntry) {
             config.network.bypass == BypassChoice::Off
         } else {
             config.wants_bypass()

@@ -34,7 +34,7 @@ impl Config {
             return Err(SettingError::BypassOnTwoThreads.into());
         }
         if let Some(feed) = &self.feed {
-            let peers = self.cluster.listen.or_else(|| self.cluster.this_node()?.address.socket_addr());
+            let peers = self.cluster.listen_address();
             let mut taken = vec![("network.listen", self.network.listen)];
             taken.extend(peers.map(|address| ("this node's address for peers", address)));
             feed.check(taken)?;

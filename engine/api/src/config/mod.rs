@@ -161,6 +161,11 @@ impl Config {
         node::threads::running(&self.threads, self.feed.is_some())
     }
 
+    /// Returns whether the `[[thread]]` of this agent parks.
+    pub fn parks(&self, agent: AgentName) -> bool {
+        self.threads.iter().any(|thread| thread.agents.contains(&agent) && thread.idle == Idle::Park)
+    }
+
     /// Returns whether clients or peers are to have kernel bypass.
     pub fn wants_bypass(&self) -> bool {
         self.network.bypass != BypassChoice::Off || self.cluster.bypass_interface.is_some()

@@ -5,7 +5,7 @@ use super::finding::Finding;
 use super::host::Host;
 use crate::tuning::nic::NET;
 use lockstep_api::admin::client::has_listener;
-use lockstep_api::config::{AgentName, BypassChoice, Config, Idle};
+use lockstep_api::config::{AgentName, BypassChoice, Config};
 use lockstep_xdp::{PreflightFinding, PreflightStatus, nic_of, run_preflight};
 use std::net::{IpAddr, SocketAddr};
 
@@ -43,8 +43,7 @@ impl BypassPlan {
     /// `None` without `cluster.bypass_interface`.
     pub fn of_peers(config: &Config) -> Option<Self> {
         let cluster = &config.cluster;
-        let address = cluster.listen.or_else(|| cluster.this_node()?.address.socket_addr());
-        Some(Self::of_nic(config, Ok(cluster.bypass_interface.clone()?), address))
+        Some(Self::of_nic(config, Ok(cluster.bypass_interface.clone()?), cluster.listen_address()))
     }
 
     fn of_nic(config: &Config, nic: Result<String, String>, address: Option<SocketAddr>) -> Self {
@@ -53,13 +52,9 @@ impl BypassPlan {
             address,
             is_required: false,
             is_running: has_listener(&config.admin.socket_path(&config.data.directory)),
-            polls: config.network.busy_poll_us > 0 && !order_entry_parks(config),
+            polls: config.network.busy_poll_us > 0 && !config.parks(AgentName::OrderEntry),
         }
     }
-}
-
-pub fn order_entry_parks(config: &Config) -> bool {
-    config.threads.iter().any(|thread| thread.agents.contains(&AgentName::OrderEntry) && thread.idle == Idle::Park)
 }
 
 /// Checks each plan. What two of them find alike on a shared NIC is listed once.

@@ -106,6 +106,12 @@ impl ClusterConfig {
         self.nodes.iter().find(|entry| entry.node == self.node)
     }
 
+    /// The address on which this node listens for peers. `None` if only a host name gives it, and for a standalone
+    /// node.
+    pub fn listen_address(&self) -> Option<SocketAddr> {
+        self.listen.or_else(|| self.this_node()?.address.socket_addr())
+    }
+
     /// The entries of `nodes` that vote at bootstrap.
     pub fn voters(&self) -> impl Iterator<Item = u64> {
         let nodes = self.nodes.iter().map(|entry| entry.node);

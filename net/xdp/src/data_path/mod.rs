@@ -279,6 +279,7 @@ impl DataPath {
 
     /// Also serves the connections of another NIC.
     pub(crate) fn add_nic(&mut self, attachment: Rc<Attachment>) {
+        assert!(!self.nics[0].is_shared(), "a mailbox has only the queue indices of the first NIC");
         self.queues.extend(attachment.queues.iter().cloned());
         self.nics.push(attachment);
     }

@@ -107,6 +107,10 @@ impl StateMachine {
         if !rest.is_empty() {
             return Err(ApplyError::TrailingBytes { index: batch.index, bytes: rest.len() });
         }
+        if self.is_stopped_by_ledger() {
+            out.with_dyn_sink(|out| self.suspend_for_ledger(out));
+            self.finish(&mut out);
+        }
         self.digest = out.digest;
         self.stopped = false;
         Ok(())

@@ -5,6 +5,7 @@
 //! keys that never complete, so a later record may replace them. The state machine stores their fingerprints.
 
 use crate::timeline::IDENTITY;
+use lockstep_api::admin::protocol::LedgerFault;
 use lockstep_api::config::definition::{add_key, record};
 use lockstep_core::{EntryState, SUSPENDED_KEY, SUSPENSION_ENDED_KEY, StateMachine, halted_key};
 use lockstep_journal::BatchView;
@@ -12,7 +13,7 @@ use lockstep_record::batch::BatchKind;
 use lockstep_record::codes::{scope, trading_state};
 use lockstep_record::command::{SetEntryState, SetInstrumentState};
 use lockstep_record::{Idempotency, InstrumentId, Kind, LogIndex, Record, Term};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 /// The record that follows `StartTimeline` in its batch.
 pub fn begin_record() -> Vec<u8> {
@@ -52,10 +53,16 @@ fn marked(mut record: Vec<u8>, key: u64, fingerprint: u32) -> Vec<u8> {
     record
 }
 
+/// The faults that the state machine can have.
+const LEDGER_FAULTS: [Option<LedgerFault>; 4] =
+    [None, Some(LedgerFault::Booked), Some(LedgerFault::Trading), Some(LedgerFault::Frozen)];
+
 /// What the agents and the control worker share.
 #[derive(Debug, Default)]
 pub struct SuspensionStatus {
     is_suspended: AtomicBool,
+    /// An index into [`LEDGER_FAULTS`].
+    ledger_fault: AtomicU8,
     /// The term in which venue time stands still; 0 = none.
     frozen_term: AtomicU64,
 }
@@ -65,6 +72,17 @@ impl SuspensionStatus {
     #[inline]
     pub fn publish(&self, machine: &StateMachine) {
         self.is_suspended.store(machine.is_suspended(), Ordering::Relaxed);
+        let fault = if machine.has_ledger_mismatch() {
+            2 + u8::from(machine.is_stopped_by_ledger())
+        } else {
+            u8::from(machine.is_suspended_for_ledger())
+        };
+        self.ledger_fault.store(fault, Ordering::Relaxed);
+    }
+
+    /// The fault in the ledger of the applied state.
+    pub fn ledger_fault(&self) -> Option<LedgerFault> {
+        LEDGER_FAULTS[usize::from(self.ledger_fault.load(Ordering::Relaxed))]
     }
 
     /// [`StateMachine::is_suspended`] of the applied state.

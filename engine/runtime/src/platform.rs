@@ -296,6 +296,7 @@ impl Platform for SimulatedMachine {
         Capacity {
             features_max: self.features_max.load(Ordering::Relaxed),
             ignores_order_rule: self.ignores_order_rule.load(Ordering::Relaxed),
+            forgets_debit: false,
             orders_reserved: None,
             state_bytes_max: self.state_bytes_max.load(Ordering::Relaxed),
         }

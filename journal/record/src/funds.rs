@@ -47,13 +47,24 @@ impl Funding {
 }
 
 letter_enum! {
-    /// Whether a transfer pays in or out. The value is the letter in the record.
+    /// Whether a transfer pays in or out, or books a difference. The value is the letter in the record.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum Direction {
         /// Raises the balance.
         Deposit = b'D',
         /// Lowers the balance.
         Withdrawal = b'W',
+        /// Lowers the balance but not the supply, in a ledger whose balances add up to too much.
+        BookedDebit = b'B',
+        /// Raises the balance but not the supply, in a ledger whose balances add up to too little.
+        BookedCredit = b'C',
+    }
+}
+
+impl Direction {
+    /// Returns whether it books a difference. That needs the feature `corrections_0_5`, and has no series.
+    pub const fn is_booking(self) -> bool {
+        matches!(self, Self::BookedDebit | Self::BookedCredit)
     }
 }
 
@@ -110,7 +121,13 @@ impl TransferTerms {
         let has_id = self.id != 0 && self.series <= SERIES_MAX;
         let has_amount = self.amount != Amount::ZERO || self.series != 0;
         let is_payee_valid = |payee| payee != self.firm && self.direction == Direction::Withdrawal;
-        has_id && has_amount && self.asset != Currency::NONE && self.payee.is_none_or(is_payee_valid)
+        let is_series_valid = self.series == 0 || !self.direction.is_booking();
+        has_id && has_amount && is_series_valid && self.asset != Currency::NONE && self.payee.is_none_or(is_payee_valid)
+    }
+
+    /// Returns whether the money leaves the venue.
+    pub fn is_payout(&self) -> bool {
+        self.direction == Direction::Withdrawal && self.payee.is_none()
     }
 
     /// The parts of the record, with their values in a container such as `Vec<u8>`.

@@ -2,7 +2,8 @@
 
     python3 close_day.py DIRECTORY
 
-DIRECTORY has the day's ledger.csv, later/ledger.csv of all later days, and supply.json.
+DIRECTORY has the day's ledger.csv, later/ledger.csv of all later days, and supply.json. If a release was backed out,
+rest/ledger.csv beside either ledger continues it.
 """
 import csv
 import decimal
@@ -17,7 +18,9 @@ from typing import Any, NoReturn
 FEE_ACCOUNT = 0
 EXTERNAL = ["deposit", "withdrawal"]
 INTERNAL = ["transfer", "trade", "fee"]
-COLUMNS = ["opening", *EXTERNAL, *INTERNAL, "closing"]
+#: What a wrong release has invented or lost, and what an operator has booked against it.
+CORRECTIONS = ["unexplained", "booking"]
+COLUMNS = ["opening", *EXTERNAL, *INTERNAL, *CORRECTIONS, "closing"]
 #: The id of a firm, because its code can change, and an asset.
 Key = tuple[int, str]
 
@@ -34,11 +37,24 @@ def zeros() -> dict[str, Decimal]:
 
 
 def read_ledger(path: Path) -> Iterator[tuple[Key, Decimal, dict[str, str]]]:
-    """Yields the key, the change and all columns of each row."""
+    """Yields the key, the change and all columns of each row, also of the part after a back-out."""
+    balances: dict[Key, Decimal] = {}
+    for key, change, row in read_file(path):
+        if not row["position"]:
+            fail(f"{path} begins at a snapshot, not at the start of a day: export it with the archive")
+        balances[key] = Decimal(row["balance"])
+        yield key, change, row
+    rest = path.parent / "rest" / path.name
+    if rest.exists():
+        opening = {key: change for key, change, row in read_file(rest) if row["kind"] == "opening"}
+        if opening != {key: balance for key, balance in balances.items() if balance}:
+            fail(f"{rest} does not begin with the balances with which {path} ends")
+        yield from (it for it in read_file(rest) if it[2]["kind"] != "opening")
+
+
+def read_file(path: Path) -> Iterator[tuple[Key, Decimal, dict[str, str]]]:
     with open(path, newline="") as file:
         for row in csv.DictReader(file):
-            if not row["position"]:
-                fail(f"{path} begins at a snapshot, not at the start of a day: export it with the archive")
             yield (int(row["account"]), row["asset"]), Decimal(row["change"]), row
 
 
@@ -56,6 +72,7 @@ class Day:
         self.totals: dict[str, dict[str, Decimal]] = defaultdict(zeros)  # by asset
         self.fees: dict[tuple[str, str], Decimal] = defaultdict(Decimal)  # by symbol and asset
         self.codes: dict[int, str] = {}
+        self.unbooked: dict[str, Decimal] = defaultdict(Decimal)  # by asset, when the day ended
         for (account, asset), change, row in read_ledger(ledger):
             self.codes[account] = row["firm"]
             for sums in self.statements[account, asset], self.totals[asset]:
@@ -76,6 +93,8 @@ class Day:
                 self.codes[account] = row["firm"]
             elif row["kind"] in EXTERNAL and int(row["sequence"]) <= supply["sequence"]:
                 closing_supply[asset] -= change
+            elif row["kind"] in CORRECTIONS and int(row["sequence"]) <= supply["sequence"]:
+                self.unbooked[asset] -= change
 
         for account, asset in sorted({*self.statements, *next_opening}):
             closing, opening = self.statements[account, asset]["closing"], next_opening[account, asset]
@@ -86,7 +105,7 @@ class Day:
             for kind in INTERNAL:
                 if sums[kind] != 0:
                     fail(f"{asset}: the rows of kind {kind} add up to {sums[kind]:f}, not to 0")
-            if sums["closing"] != closing_supply[asset]:
+            if sums["closing"] != closing_supply[asset] + self.unbooked[asset]:
                 fail(f"{asset}: the venue's supply was {closing_supply[asset]:f}, but the sum is {sums['closing']:f}")
 
     def write(self, directory: Path) -> None:
@@ -106,7 +125,9 @@ def main(directory: Path) -> None:
     day = Day(directory / "ledger.csv")
     day.prove(directory / "later/ledger.csv", fee_account["supply"])
     day.write(directory)
-    print(f"proved: {len(day.statements)} balances of {len(day.codes)} accounts add up to the supply")
+    unbooked = ", ".join(f"{amount:+f} {asset}" for asset, amount in day.unbooked.items() if amount)
+    print(f"proved: {len(day.statements)} balances of {len(day.codes)} accounts add up to the supply"
+          + (f", apart from {unbooked} that an operator has booked on a later day" if unbooked else ""))
 
 
 if __name__ == "__main__":

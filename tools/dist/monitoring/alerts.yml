@@ -45,12 +45,19 @@ groups:
           runbook: docs/reference/alerts.md#lockstepcancelonly
 
       - alert: LockstepTradingSuspended
-        expr: lockstep_trading_suspended == 1 and lockstep_serving == 1
+        expr: lockstep_trading_suspended == 1 and lockstep_serving == 1 unless lockstep_ledger_fault == 1
         for: 30s
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.cluster }}: the venue is cancel-only after possible data loss, and waits for an operator"
           runbook: docs/reference/alerts.md#locksteptradingsuspended
+
+      - alert: LockstepLedgerFault
+        expr: lockstep_ledger_fault == 1 or lockstep_ledger_scan_failed == 1
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.cluster }}: the ledger does not add up, so money was invented or lost"
+          runbook: docs/reference/alerts.md#lockstepledgerfault
 
       - alert: LockstepInstrumentHalted
         expr: |

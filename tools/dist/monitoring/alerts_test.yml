@@ -105,11 +105,29 @@ tests:
       - { series: 'lockstep_serving{cluster="bad",instance="bad-1",job="lockstep"}', values: 1x20 }
       - { series: 'lockstep_trading_suspended{cluster="enabled",instance="enabled-1",job="lockstep"}', values: 1 0x19 }
       - { series: 'lockstep_serving{cluster="enabled",instance="enabled-1",job="lockstep"}', values: 1x20 }
+      - { series: 'lockstep_trading_suspended{cluster="ledger",instance="ledger-1",job="lockstep"}', values: 1x20 }
+      - { series: 'lockstep_serving{cluster="ledger",instance="ledger-1",job="lockstep"}', values: 1x20 }
+      - { series: 'lockstep_ledger_fault{cluster="ledger",instance="ledger-1",job="lockstep"}', values: 1x20 }
     promql_expr_test:
       - expr: group by (cluster) (max_over_time(ALERTS{alertname="LockstepTradingSuspended",alertstate="firing"}[1h]))
         eval_time: 5m
         exp_samples:
           - { labels: '{cluster="bad"}', value: 1 }
+
+  - name: LockstepLedgerFault
+    interval: 15s
+    input_series:
+      - { series: 'lockstep_ledger_fault{cluster="bad",instance="bad-1",job="lockstep"}', values: 0x4 1 }
+      - { series: 'lockstep_ledger_fault{cluster="scan",instance="scan-1",job="lockstep"}', values: 0x5 }
+      - { series: 'lockstep_ledger_scan_failed{cluster="scan",instance="scan-1",job="lockstep"}', values: 0x4 1 }
+      - { series: 'lockstep_ledger_fault{cluster="good",instance="good-1",job="lockstep"}', values: 0x5 }
+      - { series: 'lockstep_ledger_scan_failed{cluster="good",instance="good-1",job="lockstep"}', values: 0x5 }
+    promql_expr_test:
+      - expr: group by (cluster) (max_over_time(ALERTS{alertname="LockstepLedgerFault",alertstate="firing"}[1h]))
+        eval_time: 2m
+        exp_samples:
+          - { labels: '{cluster="bad"}', value: 1 }
+          - { labels: '{cluster="scan"}', value: 1 }
 
   - name: LockstepInstrumentHalted
     interval: 15s

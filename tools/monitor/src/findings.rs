@@ -25,8 +25,10 @@ const STAGES: [(Id, Id, &str); 3] = [
 ];
 /// Gauges that should be 0. `{}` stands for the value.
 #[rustfmt::skip]
-const GAUGES: [(Id, Side, &str); 7] = [
-    (Id::TradingSuspended, Side::Venue, "Only cancels are accepted after possible data loss, until `lockstep admin enable --venue`"),
+const GAUGES: [(Id, Side, &str); 9] = [
+    (Id::TradingSuspended, Side::Venue, "Trading is suspended, so only cancels are accepted: `lockstep admin status` says why"),
+    (Id::LedgerFault, Side::Venue, "The balances do not, or did not, add up to the supply: see `lockstep admin status`"),
+    (Id::LedgerScanFailed, Side::Venue, "This node's scan of the ledger has failed: see its event log"),
     (Id::DiskCancelOnly, Side::Venue, "The disk is nearly full, so only cancels are accepted"),
     (Id::LeaderSlowLink, Side::Venue, "This leader is behind a slow link: run `lockstep cluster transfer`"),
     (Id::DiskLow, Side::Venue, "Disk space is low"),

@@ -47,7 +47,7 @@ impl InstrumentIds {
 /// Whether a free firm id may belong to a customer whose firm was lost. Transfers name a firm only by its id, so a new
 /// firm with that id would get the customer's deposits. The operator restores such firms during the suspension.
 pub(super) fn may_lack_accounts(machine: &StateMachine) -> bool {
-    machine.features().funds && machine.is_suspended()
+    machine.features().funds && machine.is_suspended() && !machine.is_suspended_for_ledger()
 }
 
 /// The firms, the sessions or the instruments of a venue.

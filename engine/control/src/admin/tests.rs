@@ -567,6 +567,7 @@ fn commands() -> impl Strategy<Value = String> {
         r#"{"withdraw":{"firm":"WORD","amount":"NUMBER","asset":"WORD","id":OTHER}}"#,
         r#"{"transfer_between":{"from":NUMBER,"to":OTHER,"amount":"NUMBER","asset":"WORD","id":OTHER}}"#,
         r#"{"cancel_transfer":{"firm":NUMBER,"id":OTHER}}"#,
+        r#"{"book_difference":{"firm":NUMBER,"amount":"-NUMBER","asset":"WORD","id":OTHER}}"#,
         r#"{"set_precision":{"asset":"WORD","decimals":2}}"#,
         r#"{"set_protocol_level":{"session":NUMBER,"level":1}}"#,
         r#"{"activate_feature":{"name":"quantity_max","value":"NUMBER"}}"#,

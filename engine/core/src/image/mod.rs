@@ -1,7 +1,7 @@
 //! The state image: the canonical serialization of every field that can influence an outcome.
 //!
 //! A snapshot contains these bytes, and their SHA-256 is the state hash. The image does not depend
-//! on memory layout (slots, tables, hash seeds). Every image that loads passes `check_invariants`
+//! on memory layout (slots, tables, hash seeds). Every image that loads passes `check_invariants_except_sums`
 //! and serializes to the same bytes again.
 //!
 //! This file and `load.rs` state only the order of the parts, as `corrections.rs` does for the parts that a correction

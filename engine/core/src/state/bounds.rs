@@ -31,6 +31,9 @@ pub struct Capacity {
     /// Makes the order rule accept every order. Only tests set this field, to model a release that matches differently
     /// once an order rule is deployed. A release build ignores it.
     pub ignores_order_rule: bool,
+    /// Makes a payment between accounts credit the payee without debiting the payer. Only tests set this field, to model
+    /// a release that invents money. A release build ignores it.
+    pub forgets_debit: bool,
     /// `None`: the tables of orders and levels are allocated for the venue's limits. Otherwise they start with space
     /// for this many live orders, and [`reserve_orders`](crate::StateMachine::reserve_orders) must precede each batch.
     pub orders_reserved: Option<u32>,
@@ -38,6 +41,8 @@ pub struct Capacity {
 
 /// Tests with real processes set [`Capacity::ignores_order_rule`] by changing the last byte in a copy of the binary.
 static WRONG_RELEASE: [u8; 28] = *b"lockstep:ignore-order-rule=0";
+/// The same for [`Capacity::forgets_debit`].
+static FORGETFUL_RELEASE: [u8; 23] = *b"lockstep:forget-debit=0";
 
 impl Default for Capacity {
     /// No memory limit. The capacity itself allocates nothing: memory is allocated for the log's [`Bounds`].
@@ -47,6 +52,7 @@ impl Default for Capacity {
             state_bytes_max: u64::MAX,
             features_max: REGISTRY.len() as u32,
             ignores_order_rule,
+            forgets_debit: cfg!(debug_assertions) && core::hint::black_box(&FORGETFUL_RELEASE).ends_with(b"1"),
             orders_reserved: None,
         }
     }

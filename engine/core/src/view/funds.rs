@@ -1,7 +1,7 @@
 //! Views of balances, assets and transfers.
 
 use crate::state::machine::StateMachine;
-use crate::state::risk::funds::StoredTransfer;
+use crate::state::risk::funds::{StoredTransfer, Totals};
 use lockstep_record::{Amount, Currency, FirmId, Funding, InstrumentId, TransferTerms};
 
 /// What an account has of an asset.
@@ -19,8 +19,16 @@ pub struct BalanceView {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AssetView {
     pub asset: Currency,
-    /// Deposits minus withdrawals, and so the sum of all balances.
+    /// Deposits minus withdrawals.
     pub supply: Amount,
+    /// The sum of all balances. Only a bug makes it differ from the supply.
+    pub sum: Amount,
+}
+
+impl AssetView {
+    fn new(asset: Currency, totals: Totals) -> Self {
+        Self { asset, supply: Amount(totals.supply), sum: Amount(totals.sum) }
+    }
 }
 
 impl StateMachine {
@@ -30,9 +38,19 @@ impl StateMachine {
         self.risk.ledger.funding(id).filter(|_| self.instruments.is_defined(id))
     }
 
-    /// All assets, in ascending order.
+    /// All assets with their running sums, in ascending order.
     pub fn assets(&self) -> impl Iterator<Item = AssetView> + '_ {
-        self.risk.ledger.assets().map(|(asset, supply)| AssetView { asset, supply })
+        self.risk.ledger.assets().map(|(asset, totals)| AssetView::new(asset, totals))
+    }
+
+    /// Returns whether the running sum of any asset differs from its supply.
+    pub fn has_ledger_mismatch(&self) -> bool {
+        self.risk.ledger.has_mismatch()
+    }
+
+    /// An asset with the sum that reading all of its balances gives. Both amounts are 0 if it is unknown.
+    pub fn count_asset(&self, asset: Currency) -> AssetView {
+        AssetView::new(asset, self.risk.ledger.counted(asset))
     }
 
     pub fn asset_count(&self) -> usize {

@@ -111,6 +111,13 @@ pub struct PhaseView {
     pub parameters: AuctionParameters,
 }
 
+impl PhaseView {
+    /// What a suspension stores when it halts the instrument: its state, and above that the position of its schedule.
+    pub fn halt_marker(&self) -> u32 {
+        self.schedule_position << 8 | u32::from(self.state as u8)
+    }
+}
+
 impl StateMachine {
     /// The live instrument that has this locate today.
     pub fn phase_at(&self, id: Locate) -> Option<PhaseView> {

@@ -115,6 +115,8 @@ impl<'a, O: Output> Sender<'a, O> {
             (Direction::Deposit, _) => (transfer_kind::DEPOSIT, amount),
             (Direction::Withdrawal, None) => (transfer_kind::WITHDRAWAL, -amount),
             (Direction::Withdrawal, Some(_)) => (transfer_kind::PAID, -amount),
+            (Direction::BookedDebit, _) => (transfer_kind::BOOKED, -amount),
+            (Direction::BookedCredit, _) => (transfer_kind::BOOKED, amount),
         };
         let own = Outcome {
             timestamp: self.timestamp,

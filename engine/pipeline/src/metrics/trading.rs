@@ -90,6 +90,9 @@ pub(crate) struct TradingMetrics {
     day_open: Counter,
     cancel_only_window: Counter,
     suspended: Counter,
+    ledger_fault: Counter,
+    /// Whether the last published state had a mismatch in its ledger.
+    has_ledger_mismatch: bool,
     obstacles: ObstacleMetrics,
     /// Open orders, instruments, sessions, firms, price levels, positions, assets.
     used: [Counter; 7],
@@ -117,6 +120,8 @@ impl TradingMetrics {
             day_open: counters.counter(CounterId::DayOpen),
             cancel_only_window: counters.counter(CounterId::CancelOnlyWindow),
             suspended: counters.counter(CounterId::TradingSuspended),
+            ledger_fault: counters.counter(CounterId::LedgerFault),
+            has_ledger_mismatch: false,
             obstacles: ObstacleMetrics::new(counters),
             used: ["open_orders", "instruments", "sessions", "firms", "price_levels", "positions", "assets"].map(used),
             limits: counters.family(CounterId::CapacityLimit),
@@ -174,10 +179,29 @@ impl TradingMetrics {
         }
     }
 
+    fn publish_ledger(&mut self, machine: &StateMachine) {
+        let has_mismatch = machine.has_ledger_mismatch();
+        self.ledger_fault.set((has_mismatch || machine.is_suspended_for_ledger()).into());
+        if !std::mem::replace(&mut self.has_ledger_mismatch, has_mismatch)
+            && has_mismatch
+            && let Some(it) = machine.assets().find(|it| it.sum != it.supply)
+        {
+            tracing::error!(
+                "the ledger does not add up at record {}: the balances of {} add up to {}, but its supply is {}. Follow \
+                 docs/how-to/wrong-ledger.md",
+                machine.last_sequence(),
+                it.asset,
+                it.sum,
+                it.supply
+            );
+        }
+    }
+
     fn publish_state(&mut self, machine: &StateMachine) {
         self.day_open.set(machine.day().open.into());
         self.cancel_only_window.set(machine.cancel_only_until().is_some().into());
         self.suspended.set(machine.is_suspended().into());
+        self.publish_ledger(machine);
         for (gauge, feature) in self.features.iter().zip(&REGISTRY) {
             gauge.set(machine.feature_state(feature).active.is_some().into());
         }

@@ -220,7 +220,8 @@ metrics! {
     OrdersApplied = 520, "orders_applied_total", COUNTER.among("result", &["accepted", "rejected"]), "Orders and replacements that this process has applied since recovery, under any leader";
     DayOpen = 215, "day_open", GAUGE, "1 if a trading day is open";
     CancelOnlyWindow = 290, "cancel_only_window", GAUGE, "1 during a cancel-only window (`admin disable --venue --duration`)";
-    TradingSuspended = 440, "trading_suspended", GAUGE, "1 while the venue is cancel-only after possible data loss, until `admin enable --venue`";
+    TradingSuspended = 440, "trading_suspended", GAUGE, "1 while the venue is cancel-only after possible data loss or a fault in the ledger, until `admin enable --venue`";
+    LedgerFault = 570, "ledger_fault", GAUGE, "1 while the running sum of an asset's balances differs from its supply, or trading is still suspended because it did";
     InstrumentsObstructed = 560, "instruments_obstructed", GAUGE.among("cause", &Obstacle::NAMES), "Instruments that do not trade freely, as in `admin status`; 640 instruments are counted each second";
     DriftLimitsReached = 562, "drift_limits_reached_total", COUNTER, "How often this process has seen another price band reach its drift limit, or an auction halted beyond it";
     AuctionAge = 561, "unscheduled_auction_age_seconds", GAUGE, "How long this process has seen one instrument in an auction that no schedule prescribes; 0 if there is none";
@@ -310,6 +311,7 @@ metrics! {
     SnapshotIndex = 56, "snapshot_index", GAUGE, "Batch index of the newest snapshot";
     SnapshotTimeMs = 263, "snapshot_timestamp_seconds", OPTIONAL.milliseconds(), "Unix time at which the newest snapshot was written; once there is one";
     SnapshotFailures = 57, "snapshot_failures_total", COUNTER, "Failed snapshots";
+    LedgerScanFailed = 571, "ledger_scan_failed", GAUGE, "1 if the scan of all balances and holds has kept this node from writing its last snapshot";
     ScrubPasses = 58, "scrub_passes_total", COUNTER, "Scrub passes in which the engine's memory matched the log";
     BackupSequence = 59, "backup_sequence", OPTIONAL, "Sequence number of the last record in the continuous backup; if one is configured";
     DiskFreeBytes = 80, "disk_free_bytes", OPTIONAL, "Free space on the fuller of the journal and stream file systems";

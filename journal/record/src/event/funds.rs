@@ -108,6 +108,8 @@ pub enum PostingKind {
     Trade,
     /// A fee that a firm paid, or that the fee account received.
     Fee,
+    /// An operator has booked a difference between the balances and the supply.
+    Booking,
 }
 
 impl Settlement {
@@ -167,6 +169,8 @@ impl Transferred {
             (Direction::Deposit, _) => (PostingKind::Deposit, amount),
             (Direction::Withdrawal, None) => (PostingKind::Withdrawal, amount.wrapping_neg()),
             (Direction::Withdrawal, Some(_)) => (PostingKind::Transfer, amount.wrapping_neg()),
+            (Direction::BookedDebit, _) => (PostingKind::Booking, amount.wrapping_neg()),
+            (Direction::BookedCredit, _) => (PostingKind::Booking, amount),
         };
         let own = Posting { firm, asset, kind, change, total: self.total };
         let other = payee.map(|firm| Posting { firm, asset, kind, change: amount, total: self.payee_total });

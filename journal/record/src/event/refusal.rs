@@ -214,9 +214,9 @@ refusals! {
     KeysInUse = 134: "the definition uses this feature: first reset [firm_defaults], broker, drop_copy = \"funds\", initial_reference_price, reference_notional_min, reference_drift_max and collar_action = \"reprice\"",
     /// The feature `corrections_0_4` would be reverted while the state has a suspension, or an outcome that only it
     /// knows.
-    Suspended = 135: "trading is suspended after possible data loss, or frozen transfers await the next trading day: repeat this once the venue trades",
+    Suspended = 135: "trading is suspended, or frozen transfers await the next trading day: repeat this once the venue trades",
     /// A transfer of a series would take money out of a firm that is stopped.
-    TransferFrozen = 136: "the payer's funds are frozen, because it or the venue is killed, or trading is suspended after possible data loss",
+    TransferFrozen = 136: "the payer's funds are frozen, because it or the venue is killed, or trading is suspended",
     /// The feature `corrections_0_4` would be reverted, but a capacity is never lowered.
     AssetsRaised = 160: "capacity.assets_max has been raised, so the feature corrections_0_4 can no longer be reverted",
     /// An operator has cancelled the manual transfer while it awaited a second one.
@@ -234,4 +234,10 @@ refusals! {
     /// The record would end an auction whose price is beyond the drift limit, or resume an instrument that was halted
     /// in one.
     AuctionBeyondDrift = 182: "its auction's price is beyond the drift limit: see `lockstep admin show instrument`, and first set the market's price with `lockstep admin set-reference-price`",
+    /// The record would pay money out, or end the suspension, while an asset's balances do not add up to its supply.
+    LedgerMismatch = 183: "an asset's balances do not add up to its supply: see `lockstep admin status`, and book the difference first (docs/how-to/wrong-ledger.md)",
+    /// A booking has the wrong sign, or is larger than the difference.
+    DifferenceExceeded = 184: "a booking can only bring the sum of the balances closer to the supply",
+    /// The feature `corrections_0_5` would be reverted while the state has a booking.
+    BookingsInUse = 185: "a difference has been booked, so the feature corrections_0_5 can no longer be reverted",
 }

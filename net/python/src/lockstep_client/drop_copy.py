@@ -12,7 +12,7 @@ from .soup import Login, Position, Stream
 
 EVENTS = {"A": "accepted", "U": "replaced", "M": "modified", "R": "restated", "O": "open", "C": "canceled",
           "E": "executed", "B": "broken"}
-DIRECTIONS = {"D": "deposit", "W": "withdrawal", "P": "paid", "R": "received"}
+DIRECTIONS = {"D": "deposit", "W": "withdrawal", "P": "paid", "R": "received", "B": "booked"}
 #: The reasons of a transfer, with their names in the admin protocol.
 OUTCOMES = {0: "applied", 85: "unknown_asset", 86: "insufficient_funds", 87: "supply_exceeded", 127: "void",
             128: "unknown_firm", 129: "too_precise", 136: "frozen", 170: "canceled"}

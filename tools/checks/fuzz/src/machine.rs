@@ -25,8 +25,13 @@ const TICK: u32 = 100;
 const BOUNDS: Bounds =
     Bounds { open_orders_max: 48, instruments_max: 4, sessions_max: 4, firms_max: 4, price_levels_max: 24 };
 /// Little memory, so that no input allocates much.
-pub const CAPACITY: Capacity =
-    Capacity { state_bytes_max: 256 << 10, features_max: u32::MAX, ignores_order_rule: false, orders_reserved: None };
+pub const CAPACITY: Capacity = Capacity {
+    state_bytes_max: 256 << 10,
+    features_max: u32::MAX,
+    ignores_order_rule: false,
+    forgets_debit: false,
+    orders_reserved: None,
+};
 
 fn record<B: Body>(body: &B, source: Source) -> Vec<u8> {
     let mut out = vec![0; RECORD_LENGTH_MAX];

@@ -197,6 +197,11 @@ impl<N: Names> Effect<'_, N> {
                     &format!("moved from {from} to {to}"),
                 )
             }
+            C::BookDifference(it) => {
+                let account = self.account(&it.firm);
+                let booking = format!("booking {}: {} {}", it.id, it.amount, upper(&it.asset));
+                self.moved(&booking, &format!("booked for {account}"))
+            }
             C::CancelTransfer(cancel) => {
                 let account = self.account(&cancel.firm);
                 self.moved(&format!("transfer {} of {account}", cancel.id), "cancelled")

@@ -101,6 +101,8 @@ fn spelled(name: &str, letter: &str) -> Option<&'static str> {
     match Direction::from_u8(letter)? {
         Direction::Deposit => Some("deposit"),
         Direction::Withdrawal => Some("withdrawal"),
+        Direction::BookedDebit => Some("booked_debit"),
+        Direction::BookedCredit => Some("booked_credit"),
     }
 }
 

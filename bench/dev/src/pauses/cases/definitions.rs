@@ -100,6 +100,16 @@ pub const CASES: &[Case] = &[
             venue.admin(json!({"transfer_between": {"from": 1, "to": 2, "amount": "1", "asset": "USD", "id": id}}))
         })
     }),
+    case("check a booking against every firm's balance", &["BookDifference"], |venue| {
+        deposit_to_all(venue)?;
+        venue.measure(|venue| {
+            let id = venue.next_number().to_string();
+            let booking = json!({"book_difference": {"firm": 1, "amount": "-1", "asset": "USD", "id": id}});
+            let why = venue.admin(booking).err().map(|why| why.to_string()).unwrap_or_default();
+            ensure!(why.contains("nothing to book"), "the booking was not refused for its amount: {why}");
+            Ok(())
+        })
+    }),
     case("a wallet's deposits of a new asset to every firm", &["Transfers"], |venue| venue.measure(deposit_to_all)),
     case("scrub the state", &[], |venue| {
         fill_transfer_history(venue)?;

@@ -316,9 +316,12 @@ pub struct ClusterView {
     /// Whether clients can log in at this node.
     #[serde(default)]
     pub serving: bool,
-    /// Whether trading is suspended after possible data loss, until `enable` for the venue.
+    /// Whether trading is suspended after possible data loss or a fault in the ledger, until `enable` for the venue.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub suspended: bool,
+    /// Absent if no fault is known, and before release 0.5.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ledger_fault: Option<super::LedgerFault>,
     /// Whether the node was restored for a drill, isolated from production.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub drill: bool,
@@ -507,6 +510,11 @@ pub struct MemberView {
     /// The checksum of all bytes that it has for clients on this trading day.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stream_checksum: Option<DigestView>,
+}
+
+impl MemberView {
+    /// The beginning of one of the problems, before the record's sequence.
+    pub const HOLDS_AT_POISON: &str = "holds at poison record";
 }
 
 /// The entries of [`MemberView::problems`].

@@ -166,6 +166,12 @@ commands! {
         #[command(name = "transfer")]
         TransferBetween(TransferBetween) -> CommandResult, OPERATE.verify("admin show balances");
 
+        /// Correct a balance in a ledger that does not add up, without changing the supply. It is safe to repeat.
+        ///
+        /// It can only reduce the difference, and needs the same approval as a transfer (docs/how-to/wrong-ledger.md).
+        #[command(name = "book-difference")]
+        BookDifference(BookDifference) -> CommandResult, OPERATE.verify("admin show balances");
+
         /// Cancel a deposit, withdrawal or transfer that awaits a second operator, so that its id never pays.
         ///
         /// `lockstep feature operators` lists them. It is safe to repeat.

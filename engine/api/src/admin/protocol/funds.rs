@@ -64,6 +64,70 @@ pub struct TransferBetween {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Args)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
+pub struct BookDifference {
+    /// The firm whose balance is wrong: its code or id, or `fee-account`.
+    pub firm: IdOrName,
+    /// The change of its balance: negative if the balances add up to more than the supply, and otherwise positive.
+    #[arg(allow_negative_numbers = true)]
+    pub amount: String,
+    /// The asset whose balances do not add up.
+    pub asset: String,
+    /// Identifies the booking among the firm's manual transfers.
+    #[arg(long, value_name = "ID")]
+    #[serde(with = "super::id")]
+    #[cfg_attr(test, schemars(with = "String"))]
+    pub id: u64,
+}
+
+/// What is wrong with the ledger, as far as one node knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum LedgerFault {
+    /// An asset's balances do not add up to its supply. Withdrawals are frozen, and trading is suspended.
+    Frozen,
+    /// The same, but trading continues, because a correction is off. The leader refuses withdrawals once it has noticed.
+    Trading,
+    /// The difference is booked, and trading is still suspended.
+    Booked,
+    /// Only this node's scan before a snapshot has found a fault, and nothing is stopped. It also stands for any value
+    /// of a later release.
+    #[serde(other)]
+    ScanFailed,
+}
+
+impl LedgerFault {
+    /// What it means, and the remedy.
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::Frozen => {
+                "the LEDGER DOES NOT ADD UP, so withdrawals are frozen and the venue is CANCEL-ONLY. `lockstep admin show \
+                 balances fee-account` has the difference (docs/how-to/wrong-ledger.md)"
+            }
+            Self::Trading => {
+                "the LEDGER DOES NOT ADD UP, and trading continues. Activate the feature corrections_0_5 to suspend it \
+                 (docs/how-to/wrong-ledger.md)"
+            }
+            Self::Booked => {
+                "the ledger adds up again. The venue is CANCEL-ONLY until `lockstep admin enable --venue` resumes trading"
+            }
+            Self::ScanFailed => {
+                "this node's SCAN OF THE LEDGER HAS FAILED, and nothing is stopped. Its event log has the reason \
+                 (docs/how-to/wrong-ledger.md)"
+            }
+        }
+    }
+
+    /// The lines of a status about a suspension and about the ledger.
+    pub fn warnings(fault: Option<Self>, is_suspended: bool) -> impl Iterator<Item = &'static str> {
+        let is_explained = matches!(fault, Some(Self::Frozen | Self::Booked));
+        (is_suspended && !is_explained).then_some(super::StatusView::SUSPENDED).into_iter().chain(fault.map(Self::text))
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Args)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
 pub struct CancelTransfer {
     /// The transfer's first firm: its code or id, or `fee-account`.
     pub firm: IdOrName,
@@ -94,6 +158,9 @@ pub struct PendingTransfer {
     pub to: Option<String>,
     pub amount: String,
     pub asset: String,
+    /// True if it books a difference: it debits `from` or credits `to`, and no money leaves or enters the venue.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub booking: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Args)]
@@ -170,6 +237,9 @@ pub struct AssetSupply {
     pub asset: String,
     /// All deposits minus all withdrawals.
     pub total: Decimal,
+    /// The running sum of all balances. Absent unless it differs from `total`, and before release 0.5.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sum: Option<Decimal>,
 }
 
 /// An account's balance of one asset.
@@ -246,7 +316,7 @@ pub enum TransferOutcome {
     TooPrecise,
     /// Refused: the asset's balances would add up to 10^20.
     SupplyExceeded,
-    /// Refused: the payer or the venue is killed, or trading is suspended after possible data loss.
+    /// Refused: the payer or the venue is killed, or trading is suspended.
     Frozen,
     /// Refused: an operator has cancelled the manual transfer while it awaited a second one.
     Canceled,

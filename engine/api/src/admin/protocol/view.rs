@@ -54,9 +54,12 @@ pub struct StatusView {
     pub entry: String,
     /// True if the node rejects new orders because the disk is nearly full, regardless of `entry`.
     pub is_cancel_only: bool,
-    /// Whether trading is suspended after possible data loss, until `enable` for the venue.
+    /// Whether trading is suspended after possible data loss or a fault in the ledger, until `enable` for the venue.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub suspended: bool,
+    /// Absent if no fault is known, and before release 0.5.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ledger_fault: Option<super::LedgerFault>,
     /// The end of the cancel-only window, in ns since the Unix epoch. Absent if there is no window.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cancel_only_until: Option<u64>,

@@ -140,5 +140,7 @@ pub(crate) fn describe(terms: &TransferTerms, account: &str) -> String {
         (Direction::Withdrawal, Some(payee)) => {
             format!("transfer {id} of {amount} {asset} from {account} to the firm with id {payee}")
         }
+        (Direction::BookedDebit, _) => format!("booking {id} of -{amount} {asset} for {account}"),
+        (Direction::BookedCredit, _) => format!("booking {id} of {amount} {asset} for {account}"),
     }
 }

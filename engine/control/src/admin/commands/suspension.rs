@@ -7,7 +7,7 @@
 use super::translate::state_change;
 use crate::admin::context::CommandContext;
 use crate::admin::views;
-use lockstep_api::admin::protocol::{Command, Problem, ProblemCode, SetState, State, StatusView};
+use lockstep_api::admin::protocol::{Command, LedgerFault, Problem, ProblemCode, SetState, State};
 use lockstep_api::config::AgentName;
 use lockstep_api::config::definition::record;
 use lockstep_core::inspect::{PhaseView, TradingState};
@@ -15,7 +15,9 @@ use lockstep_core::{EntryState, StateMachine};
 use lockstep_pipeline::suspension::{end_record, halt_record, halted_record};
 use lockstep_pipeline::timeline::IDENTITY;
 use lockstep_record::command::{SetInstrumentState, StartAuction};
-use lockstep_record::{FirmId, Locate, Term};
+use lockstep_record::event::Refusal;
+use lockstep_record::{FirmId, Locate, Term, TransferTerms};
+use lockstep_runtime::counters::CounterId;
 
 /// The length of a repeated auction, unless the instrument has its own.
 const AUCTION_MS: u32 = 60_000;
@@ -80,6 +82,9 @@ impl CommandContext {
     /// Resumes the instruments, then enables the venue, so that an interrupted command can be repeated. Returns whether
     /// the venue was suspended.
     pub(crate) async fn end_suspension(&mut self, identity: &str) -> Result<bool, Problem> {
+        if self.ledger_fault() == Some(LedgerFault::Frozen) {
+            return Err(Problem::new(ProblemCode::Refused, Refusal::LedgerMismatch.text()));
+        }
         let Some(Suspended { instruments, .. }) = self.suspended().await? else {
             return Ok(false);
         };
@@ -95,9 +100,29 @@ impl CommandContext {
         let opens = |set: SetState| !matches!(set.state, State::Halted | State::Closed);
         let may_trade = matches!(command, Command::StartAuction(_)) || state_change(command).is_some_and(opens);
         if may_trade && self.status.suspension.is_suspended() {
-            return Err(Problem::new(ProblemCode::Refused, StatusView::SUSPENDED));
+            return Err(Problem::new(ProblemCode::Refused, self.suspension_text()));
         }
         Ok(())
+    }
+
+    /// The state machine's fault comes before that of this node's scan.
+    pub(crate) fn ledger_fault(&self) -> Option<LedgerFault> {
+        let has_scan_failed = self.counters.counter(CounterId::LedgerScanFailed).get() != 0;
+        self.status.suspension.ledger_fault().or(has_scan_failed.then_some(LedgerFault::ScanFailed))
+    }
+
+    /// Refuses payouts from a ledger that does not add up, if the state machine does not do so itself. Unlike that,
+    /// this check misses the payouts that are sequenced together with the faulty record.
+    pub(crate) fn check_payouts(&self, transfers: &[TransferTerms]) -> Result<(), Problem> {
+        if self.ledger_fault() == Some(LedgerFault::Trading) && transfers.iter().any(TransferTerms::is_payout) {
+            return Err(Problem::new(ProblemCode::Refused, Refusal::LedgerMismatch.text()));
+        }
+        Ok(())
+    }
+
+    /// Why a suspended venue is suspended, and the remedy.
+    fn suspension_text(&self) -> &'static str {
+        LedgerFault::warnings(self.ledger_fault(), true).next().expect("a suspension has a cause")
     }
 
     /// What the operator must know after [`Self::end_suspension`].
@@ -123,7 +148,7 @@ impl CommandContext {
     pub(super) fn warn_if_suspended(&self) -> bool {
         let is_suspended = self.status.suspension.is_suspended();
         if is_suspended {
-            tracing::warn!("{}", StatusView::SUSPENDED);
+            tracing::warn!("{}", self.suspension_text());
         }
         is_suspended
     }
@@ -136,7 +161,7 @@ impl CommandContext {
         };
         let needs_halt = |it: &PhaseView| it.may_trade_without_orders || it.state == TradingState::Halted;
         let halts = instruments.iter().filter(|(it, _)| needs_halt(it)).map(|(it, marker)| {
-            halt_record(it.instrument, if it.state == TradingState::Halted { *marker } else { Some(encode(it)) })
+            halt_record(it.instrument, if it.state == TradingState::Halted { *marker } else { Some(it.halt_marker()) })
         });
         Ok(halts.chain([halted_record(entry)]).collect())
     }
@@ -162,11 +187,6 @@ impl CommandContext {
         let instruments = views::scan(&self.queries, 1..=last, Vec::with_capacity(last as usize), add).await?;
         Ok(Some(Suspended { entry, instruments }))
     }
-}
-
-/// The marker of a halt: the instrument's state, and the position of its schedule.
-fn encode(it: &PhaseView) -> u32 {
-    it.schedule_position << 8 | u32::from(it.state as u8)
 }
 
 /// The record that returns a halted instrument to the state in its marker or, if its schedule has advanced since, to

@@ -13,6 +13,7 @@ use lockstep_api::admin::protocol::{CancelTransfer, Command, CommandResult, Prob
 use lockstep_core::{StateMachine, StoredTransfer, TransferState, inspect};
 use lockstep_record::event::Refusal;
 use lockstep_record::{Amount, Currency, Kind, TransferTerms};
+use std::cmp::Ordering;
 
 impl CommandContext {
     pub(crate) async fn transfer_funds(&mut self, command: &Command, identity: &str) -> Result<CommandResult, Problem> {
@@ -22,6 +23,7 @@ impl CommandContext {
             return Err(views::timed_out());
         }
         let terms = terms?;
+        self.check_payouts(&[terms])?;
         let records = self.apply_with_refusals(&[transfer_record(&terms)], identity).await;
         let (mut record, refusal) = records.into_iter().next().expect("each record has a result");
         // Even if this query times out, the result of the record is known.
@@ -104,6 +106,8 @@ struct After {
     precision: Option<u8>,
     lowest_id: u64,
     supply: Amount,
+    /// For a booking, the sum of the asset's balances.
+    sum: Amount,
     assets: Vec<Currency>,
     asset_count: usize,
     removing_orders: bool,
@@ -120,6 +124,7 @@ impl After {
             precision: None,
             lowest_id: 0,
             supply: Amount::ZERO,
+            sum: Amount::ZERO,
             assets: Vec::with_capacity(Self::ASSETS_NAMED_MAX),
             asset_count: 0,
             removing_orders: false,
@@ -133,6 +138,9 @@ impl After {
         self.precision = machine.precision(terms.asset);
         self.lowest_id = machine.transfers(terms.firm).first().map_or(0, |it| it.terms.id);
         self.supply = machine.supply(terms.asset);
+        if terms.direction.is_booking() {
+            self.sum = machine.count_asset(terms.asset).sum;
+        }
         self.asset_count = machine.asset_count();
         self.removing_orders = machine.is_removing_orders();
         self.assets.extend(machine.assets().take(Self::ASSETS_NAMED_MAX).map(|it| it.asset));
@@ -158,6 +166,15 @@ impl After {
             Refusal::SupplyExceeded => {
                 let left = Amount(Amount::MAX.0 - self.supply.0);
                 format!("amount {amount} {asset}; deposit at most {left}")
+            }
+            Refusal::DifferenceExceeded => {
+                let Self { sum, supply, .. } = self;
+                let remedy = match sum.cmp(supply) {
+                    Ordering::Equal => "there is nothing to book".to_owned(),
+                    Ordering::Greater => format!("book a negative amount, down to -{}", Amount(sum.0 - supply.0)),
+                    Ordering::Less => format!("book a positive amount, up to {}", Amount(supply.0 - sum.0)),
+                };
+                format!("the balances of {asset} add up to {sum}, and the supply is {supply}: {remedy}")
             }
             Refusal::TransferTooPrecise => format!("amount {amount} {asset}; the limit is {}", self.precision?),
             Refusal::TransferConflict => format!("it has {}", payout::describe(&self.stored?.terms, "the account")),

@@ -40,6 +40,7 @@ impl CommandContext {
             });
         };
         let (decided, due) = transfers.split_at(transfers.len().min(decided as usize));
+        self.check_payouts(due)?;
         let records = Vec::from_iter(due.iter().map(transfer_record));
         let results = self.submitter.submit(&records, identity).await;
         let mut outcomes = vec![TransferOutcome::DecidedEarlier; decided.len()];

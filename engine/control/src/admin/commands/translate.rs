@@ -11,7 +11,8 @@ use lockstep_api::admin::protocol::{
     SettleInstrument, StartAuction, State,
 };
 use lockstep_api::admin::protocol::{
-    CancelTransfer, SetPosition, SetProtection, SetRate, SetReferencePrice, TransferBetween, TransferFunds,
+    BookDifference, CancelTransfer, SetPosition, SetProtection, SetRate, SetReferencePrice, TransferBetween,
+    TransferFunds,
 };
 use lockstep_api::config::definition::{InstrumentDefinition, Requirement, record};
 use lockstep_api::config::values::real::{common_exponent, exponent_part, units};
@@ -94,7 +95,7 @@ pub async fn records(command: &Command, known: &impl VenueState) -> Result<Optio
             level: set.level,
             _reserved: [0; 3],
         }),
-        Command::Deposit(_) | Command::Withdraw(_) | Command::TransferBetween(_) => {
+        Command::Deposit(_) | Command::Withdraw(_) | Command::TransferBetween(_) | Command::BookDifference(_) => {
             transfer_record(&manual_transfer(command, known).await?)
         }
         Command::CancelTransfer(cancel) => cancel_record(cancel, known).await?,
@@ -320,7 +321,7 @@ async fn set_reference_price(set: &SetReferencePrice, known: &impl VenueState) -
     Ok(unsigned(&body::SetReferencePrice { price, instrument: definition.id, _reserved: 0 }))
 }
 
-/// The terms of `deposit`, `withdraw` or `transfer_between`.
+/// The terms of `deposit`, `withdraw`, `transfer_between` or `book_difference`.
 pub(super) async fn manual_transfer(command: &Command, known: &impl VenueState) -> Result<TransferTerms, Problem> {
     match command {
         Command::Deposit(transfer) => transfer_terms(transfer, Direction::Deposit, known).await,
@@ -336,6 +337,16 @@ pub(super) async fn manual_transfer(command: &Command, known: &impl VenueState) 
             let required = Requirement::new("a transfer between firms", "corrections_0_3");
             required.check(&known.active_features().await).map_err(refused)?;
             Ok(TransferTerms { payee: Some(payee), ..terms })
+        }
+        Command::BookDifference(booking) => {
+            let BookDifference { firm, amount, asset, id } = booking.clone();
+            let (direction, amount) = match amount.strip_prefix('-') {
+                Some(amount) => (Direction::BookedDebit, amount),
+                None => (Direction::BookedCredit, amount.strip_prefix('+').unwrap_or(&amount)),
+            };
+            let required = Requirement::new("booking a difference", "corrections_0_5");
+            required.check(&known.active_features().await).map_err(refused)?;
+            transfer_terms(&TransferFunds { firm, amount: amount.to_owned(), asset, id }, direction, known).await
         }
         _ => Err(malformed("the command is no transfer")),
     }

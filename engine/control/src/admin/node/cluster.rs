@@ -67,6 +67,7 @@ impl CommandContext {
             applied: applied.index.0,
             serving: self.status.is_serving(),
             suspended: self.status.suspension.is_suspended(),
+            ledger_fault: self.ledger_fault(),
             drill: status.is_drill,
             waiting: status.election_wait.map(|wait| wait.to_string()),
             promotion: (consensus.role != Role::Leader).then(|| promotion_view(&status.preview)),
@@ -90,7 +91,7 @@ impl CommandContext {
         if let Some(sequence) = self.status.held()
             && let Some(member) = view.members.iter_mut().find(own)
         {
-            let what = format!("holds at poison record {sequence}");
+            let what = format!("{} {sequence}", MemberView::HOLDS_AT_POISON);
             member.problems.push(what);
         }
         Ok(view)

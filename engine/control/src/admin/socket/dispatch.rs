@@ -7,9 +7,9 @@ use crate::admin::records::{kind_name, kind_of, malformed};
 use crate::admin::views;
 use crate::admin::views::Page;
 use lockstep_api::admin::protocol::{
-    Applied, BackupView, Command, CommandResult, CounterView, DayView, NodeRole, Outcome, Problem, ProblemCode,
-    RecordOutcome, Reply, Scope, SetPosition, SetReferencePrice, SetState, SettleInstrument, SnapshotState,
-    SnapshotView, State, StatusView,
+    Applied, BackupView, Command, CommandResult, CounterView, DayView, LedgerFault, NodeRole, Outcome, Problem,
+    ProblemCode, RecordOutcome, Reply, Scope, SetPosition, SetReferencePrice, SetState, SettleInstrument,
+    SnapshotState, SnapshotView, State, StatusView,
 };
 use lockstep_api::config;
 use lockstep_api::config::AcknowledgementPolicy;
@@ -117,15 +117,18 @@ impl CommandContext {
             Command::DefineRule(define) => self.define_rule(define, identity).await?.into(),
             Command::ShowRules => rule::all(queries).await?.into(),
             Command::Enable(Scope { venue: true, session: None, firm: None }) => {
+                let may_have_lost_data = self.ledger_fault() != Some(LedgerFault::Booked);
                 let was_suspended = self.end_suspension(identity).await?;
                 let mut result = self.append(command, identity).await?;
                 if was_suspended {
                     result.notes.extend(self.halted_note().await);
+                }
+                if was_suspended && may_have_lost_data {
                     result.notes.extend(self.lost_firms_note().await);
                 }
                 result.into()
             }
-            Command::Deposit(_) | Command::Withdraw(_) | Command::TransferBetween(_) => {
+            Command::Deposit(_) | Command::Withdraw(_) | Command::TransferBetween(_) | Command::BookDifference(_) => {
                 self.transfer_funds(command, identity).await?.into()
             }
             Command::CancelTransfer(cancel) => self.cancel_transfer(cancel, identity).await?.into(),
@@ -291,6 +294,7 @@ impl CommandContext {
             entry: views::lower(summary.entry),
             is_cancel_only: summary.is_cancel_only,
             suspended: self.status.suspension.is_suspended(),
+            ledger_fault: self.ledger_fault(),
             cancel_only_until: summary.cancel_only_until,
             disk_free_bytes: space.map(|space| space.disk.free),
             disk_days_left: space.and_then(|space| space.days_left),

@@ -1,6 +1,6 @@
 //! Shows the balances of firms and of the fee account, each asset's supply, and the transfers that await an operator.
 //!
-//! **Invariant:** each account is read in one query, and so is the supply. A list claims to add up to the supply only
+//! **Invariant:** each account is read in one query, and so is the supply. A list can be compared with the supply only
 //! if that query has read all of it (decision 0154).
 
 use super::risk::firm_id;
@@ -68,7 +68,11 @@ impl Listing {
     }
 
     fn supply(&self, has_all_accounts: bool) -> SupplyView {
-        let view = |it: &inspect::AssetView| AssetSupply { asset: it.asset.to_string(), total: decimal(it.supply.0) };
+        let view = |it: &inspect::AssetView| AssetSupply {
+            asset: it.asset.to_string(),
+            total: decimal(it.supply.0),
+            sum: (it.sum != it.supply).then(|| decimal(it.sum.0)),
+        };
         SupplyView {
             sequence: self.sequence,
             // A firm is never deleted, so the ids in which later queries found none had no balance earlier either.
@@ -167,13 +171,14 @@ impl PendingTransfers {
         let mut views = Vec::new();
         for &(terms, code, payee_code) in &self.listed {
             let (from, to) = match (terms.direction, terms.payee) {
-                (Direction::Deposit, _) => (None, Some(account_name(code))),
-                (Direction::Withdrawal, None) => (Some(account_name(code)), None),
+                (Direction::Deposit | Direction::BookedCredit, _) => (None, Some(account_name(code))),
+                (Direction::Withdrawal, None) | (Direction::BookedDebit, _) => (Some(account_name(code)), None),
                 (Direction::Withdrawal, Some(_)) => (Some(account_name(code)), Some(account_name(payee_code))),
             };
             let amount = terms.amount.to_string();
             let asset = terms.asset.to_string();
-            views.push(PendingTransfer { firm: terms.firm.0, id: terms.id, from, to, amount, asset });
+            let booking = terms.direction.is_booking();
+            views.push(PendingTransfer { firm: terms.firm.0, id: terms.id, from, to, amount, asset, booking });
         }
         views
     }

@@ -10,7 +10,8 @@ use lockstep_record::InstrumentId;
 impl StateMachine {
     pub(crate) fn write_suspension(&self, writer: &mut Writer<'_>) {
         writer.flag(&mut self.suspension.is_some());
-        if let Some(Suspension { are_halts_done, halted }) = &self.suspension {
+        // `write_funds` writes the cause.
+        if let Some(Suspension { are_halts_done, halted, is_for_ledger: _ }) = &self.suspension {
             writer.flag(&mut are_halts_done.clone());
             writer.put(halted.len() as u32);
             for (id, marker) in halted {

@@ -11,7 +11,7 @@ fn is_marker(key: u64) -> bool {
 }
 
 impl StateMachine {
-    /// Returns whether order entry is still disabled because of possible data loss.
+    /// Returns whether order entry is still disabled because of possible data loss, or of a mismatch in the ledger.
     #[inline]
     pub fn is_suspended(&self) -> bool {
         self.risk.entry != EntryState::Enabled && self.are_halts_done().is_some()
@@ -64,7 +64,10 @@ impl StateMachine {
             return false;
         }
         if part.key == SUSPENDED_KEY && self.risk.entry != EntryState::Enabled {
-            self.suspension.get_or_insert_default().are_halts_done = part.fingerprint != 0;
+            let suspension = self.suspension.get_or_insert_default();
+            suspension.are_halts_done = part.fingerprint != 0;
+            // Only possible data loss leaves the halts undone. A day roll repeats the marker of any suspension.
+            suspension.is_for_ledger &= suspension.are_halts_done;
         } else if let Some(suspension) = &mut self.suspension
             && let id = InstrumentId((part.key - SUSPENDED_KEY) as u32)
             && self.instruments.is_defined(self.instruments.locate(id))
@@ -81,7 +84,8 @@ impl StateMachine {
         let ids = keys.map(|key| InstrumentId((key - SUSPENDED_KEY) as u32));
         let ids = ids.filter(|id| self.instruments.is_defined(self.instruments.locate(*id)));
         let halted = ids.filter_map(|id| Some((id, self.cached_marker(halted_key(id))?)));
-        self.suspension = done.map(|are_halts_done| Suspension { are_halts_done, halted: halted.collect() });
+        self.suspension =
+            done.map(|are_halts_done| Suspension { are_halts_done, is_for_ledger: false, halted: halted.collect() });
         self.command_results.0.retain(|result| result.is_complete || !is_marker(result.key));
     }
 }

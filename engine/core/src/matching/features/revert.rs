@@ -9,7 +9,7 @@ use crate::state::definition::firm::FirmDefaults;
 use crate::state::definition::reserved::Reserved;
 use crate::state::features::active::{FeatureState, Override, PreviousValue};
 use crate::state::features::guard::Guards;
-use crate::state::features::registry::{CORRECTIONS_0_3, CORRECTIONS_0_4, FUNDS, Feature, RULES_2};
+use crate::state::features::registry::{CORRECTIONS_0_3, CORRECTIONS_0_4, CORRECTIONS_0_5, FUNDS, Feature, RULES_2};
 use crate::state::machine::StateMachine;
 use crate::state::market::band::ReferenceParameters;
 use crate::state::market::day::ClockChange;
@@ -159,6 +159,8 @@ impl StateMachine {
             FUNDS if self.risk.ledger.is_used() => Err(Refusal::FundsInUse),
             CORRECTIONS_0_3 => self.check_corrections_0_3_unused(),
             CORRECTIONS_0_4 => self.check_corrections_0_4_unused(),
+            CORRECTIONS_0_5 if self.is_stopped_by_ledger() => Err(Refusal::LedgerMismatch),
+            CORRECTIONS_0_5 if self.risk.ledger.transfers.has_booking() => Err(Refusal::BookingsInUse),
             _ => Ok(()),
         }
     }
@@ -242,6 +244,9 @@ impl StateMachine {
 
     /// Like [`Self::remove_corrections_state`], after a revert of `corrections_0_5`.
     pub(super) fn remove_corrections_0_5_state(&mut self) {
+        if let Some(suspension) = &mut self.suspension {
+            suspension.is_for_ledger = false;
+        }
         for id in (1..self.instruments.id_end()).map(Locate) {
             self.instruments.phase_mut(id).band.set_halted_auction(None);
         }

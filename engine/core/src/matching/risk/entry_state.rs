@@ -95,6 +95,9 @@ impl StateMachine {
         let (Some(scope), Some(state)) = (scope, EntryState::from_u8(body.state)) else {
             return Err(Refusal::Value);
         };
+        if (scope, state) == (Scope::Venue, EntryState::Enabled) && self.is_stopped_by_ledger() {
+            return Err(Refusal::LedgerMismatch);
+        }
         // A kill also freezes money, so only enabling ends it.
         let keeps_kill = self.features.corrections_0_4 && state == EntryState::Disabled;
         let set = |entry: &mut EntryState| {

@@ -1,4 +1,4 @@
-//! The suspension of trading after possible data loss (decisions 0109 and 0142).
+//! The suspension of trading after possible data loss (decisions 0109 and 0142), or a mismatch in the ledger (0170).
 //!
 //! A leader suspends and resumes the venue with ordinary records that carry *markers*: reserved idempotency keys, whose
 //! fingerprint is the value to store. With the feature `corrections_0_4` those values are a field of the state. Without
@@ -22,6 +22,8 @@ pub const fn halted_key(id: InstrumentId) -> u64 {
 pub(crate) struct Suspension {
     /// False until the leader has halted the instruments that could trade without a new order.
     pub are_halts_done: bool,
+    /// True if a mismatch in the ledger has begun it, and no data may have been lost since.
+    pub is_for_ledger: bool,
     /// The marker of each instrument that was halted.
     pub halted: BTreeMap<InstrumentId, u32>,
 }

@@ -3,12 +3,23 @@
 use crate::state::machine::StateMachine;
 use crate::state::risk::OrderRisk;
 use crate::table::NONE;
+use crate::view::funds::AssetView;
 use alloc::collections::BTreeMap;
 use lockstep_record::{Amount, Currency, FirmId, Price, Side};
 
 impl StateMachine {
-    /// Checks that each asset's balances add up to its supply, and that the holds are those of the live orders. It
-    /// reads all balances and orders. The error says what is wrong.
+    /// The first asset whose balances do not add up to its supply. It reads all balances.
+    pub fn find_unbalanced_asset(&self) -> Option<AssetView> {
+        self.assets().map(|it| self.count_asset(it.asset)).find(|it| it.sum != it.supply)
+    }
+
+    /// The first asset whose balances do not add up to its running sum, with their real sum. It reads all balances.
+    pub fn find_miscounted_asset(&self) -> Option<AssetView> {
+        self.assets().find_map(|it| Some(self.count_asset(it.asset)).filter(|counted| *counted != it))
+    }
+
+    /// Checks the ledger's tables, and that the holds are those of the live orders. The balances need not add up: a
+    /// state must load after a wrong release has invented money. It reads all balances and orders.
     pub fn check_ledger(&self) -> Result<(), &'static str> {
         if !self.risk.ledger.is_used() {
             return Ok(());
@@ -17,7 +28,7 @@ impl StateMachine {
             return Err("there are assets without the feature `funds`, or orders are not tracked");
         }
         let mut holds = self.holds_of_live_orders()?;
-        for (asset, supply) in self.risk.ledger.assets() {
+        for (asset, totals) in self.risk.ledger.assets() {
             let mut sum = 0u128;
             for (firm, balance) in self.risk.ledger.holders(asset) {
                 // The balances of a corrupt image may overflow. The saturated sum then fails the check below.
@@ -29,8 +40,8 @@ impl StateMachine {
                     return Err("a hold exceeds its balance");
                 }
             }
-            if sum != supply.0 || supply > Amount::MAX {
-                return Err("an asset's balances do not add up to its deposits minus its withdrawals");
+            if sum.max(totals.supply) > Amount::MAX.0 {
+                return Err("an asset's balances or its supply exceed the highest amount");
             }
         }
         if holds.values().any(|held| *held != 0) {

@@ -39,6 +39,15 @@ impl StateMachine {
     /// Checks every book, every session's list of orders, and the totals between them. Reads the whole state, so it
     /// must not run on the hot path.
     pub fn check_invariants(&self) -> Result<(), InvariantError> {
+        self.check_invariants_except_sums()?;
+        if self.find_unbalanced_asset().is_some() || self.has_ledger_mismatch() {
+            return Err(state("an asset's balances do not add up to its deposits minus its withdrawals"));
+        }
+        Ok(())
+    }
+
+    /// What holds even after a wrong release has invented or lost money, and so for every image that loads.
+    pub fn check_invariants_except_sums(&self) -> Result<(), InvariantError> {
         self.check_counts(self.check_books()?, self.check_sessions()?)?;
         self.check_broker_orders().map_err(state)?;
         if !self.firms.is_indexed() || !self.sessions.is_indexed() {

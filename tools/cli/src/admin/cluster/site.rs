@@ -5,7 +5,7 @@ use crate::admin::table::site::{split_brain_warning, stale_warning, time_step};
 use crate::admin::{ClientOptions, print, table};
 use crate::prompt::{is_terminal, is_yes, prompt};
 use lockstep_api::admin::protocol::{
-    ClusterPolicy, ClusterView, Command, PromoteNode, PromotionView, Reply, Scope, StatusView, SwitchSite, SwitchView,
+    ClusterPolicy, ClusterView, Command, LedgerFault, PromoteNode, PromotionView, Reply, Scope, SwitchSite, SwitchView,
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::utc::Utc;
@@ -96,7 +96,8 @@ fn done(cluster: &ClusterView, view: &PromotionView, after: Duration) -> String 
     } else {
         "`lockstep cluster loss` lists what was lost, once the old journal is readable. Restore redundancy soon: `lockstep cluster add`"
     };
-    let trading = if cluster.suspended { StatusView::SUSPENDED } else { "the venue is enabled" };
+    let trading =
+        LedgerFault::warnings(cluster.ledger_fault, cluster.suspended).next().unwrap_or("the venue is enabled");
     format!(
         "node {node} is promoted and continues from record {}; clients can log in, {} ms after the command.\n{}.\n\
          Now {trading}.\n{next}\n",

@@ -2,7 +2,7 @@
 
 use super::site;
 use lockstep_api::admin::protocol::{
-    BackupView, ClusterPolicy, ClusterView, DigestView, GatewayView, MemberView, NodeRole, StatusView, SyncProgress,
+    BackupView, ClusterPolicy, ClusterView, DigestView, GatewayView, LedgerFault, MemberView, NodeRole, SyncProgress,
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::Table;
@@ -107,7 +107,8 @@ fn headline(view: &ClusterView) -> String {
     };
     let majority = voters / 2 + 1;
     let drill = if view.drill { "DRILL, isolated from production: " } else { "" };
-    let suspended = if view.suspended { format!("{}\n", StatusView::SUSPENDED) } else { String::new() };
+    let suspended =
+        String::from_iter(LedgerFault::warnings(view.ledger_fault, view.suspended).map(|it| format!("{it}\n")));
     let partition = if view.partition == 0 { String::new() } else { format!("partition {}: ", view.partition) };
     format!(
         "{drill}{partition}{leads}\n{suspended}policy {}: an order is acknowledged when it is {medium} on {majority} of {voters} nodes\n\
@@ -471,6 +472,7 @@ mod tests {
             applied: 88,
             serving: false,
             suspended: false,
+            ledger_fault: None,
             drill: false,
             promotion: None,
             switch_refused: None,
@@ -694,6 +696,7 @@ mod tests {
             applied: 0,
             serving: false,
             suspended: false,
+            ledger_fault: None,
             drill: false,
             promotion: None,
             switch_refused: None,

@@ -2,15 +2,17 @@
 
 use super::{optional, pairs, yes};
 use lockstep_api::admin::protocol::{
-    AccountView, Durability, FirmDetail, HaltedAuctionView, InstrumentDetail, LimitsView, PositionView, ProtectionView,
-    SessionDetail, StatisticsView, StoredTransferView, SupplyView,
+    AccountView, AssetSupply, Durability, FirmDetail, HaltedAuctionView, InstrumentDetail, LimitsView, PositionView,
+    ProtectionView, SessionDetail, StatisticsView, StoredTransferView, SupplyView,
 };
 use lockstep_api::config::definition::Expiry;
 use lockstep_api::config::definition::{ScheduleTimes, entries};
+use lockstep_record::Amount;
 use lockstep_runtime::notation;
 use lockstep_runtime::notation::utc::Utc;
 use lockstep_runtime::notation::{Decimal, Table};
 use serde::Serialize;
+use std::collections::BTreeMap;
 
 pub fn period(ns: u64) -> String {
     match ns {
@@ -204,20 +206,46 @@ pub fn balances(accounts: &[AccountView]) -> String {
     let mut text = table.to_string();
     for account in accounts {
         text.extend(account.transfer.as_ref().map(stored_transfer));
-        text.extend(account.supply.as_ref().map(supply));
+        text.extend(account.supply.as_ref().map(|view| supply(view, accounts)));
     }
     text
 }
 
-fn supply(view: &SupplyView) -> String {
+/// The supply, and whether the balances add up to it. Unless `accounts` are all of them, the node's running sums tell.
+fn supply(view: &SupplyView, accounts: &[AccountView]) -> String {
+    let mut listed = BTreeMap::<&str, i128>::new();
+    for balance in accounts.iter().flat_map(|account| &account.balances) {
+        let sum = listed.entry(&balance.asset).or_default();
+        *sum = sum.saturating_add(units(balance.total));
+    }
     let mut table = Table::new(["asset", "supply"]).align_numbers();
-    table.extend(view.assets.iter().map(|it| [it.asset.clone(), it.total.to_string()]));
-    let accounts = if view.consistent {
-        "the balances above add up to it"
-    } else {
-        "do not add up the balances above: they are not those of all accounts at one moment"
-    };
-    format!("\n{table}the supply is deposits minus withdrawals up to sequence {}\n{accounts}\n", view.sequence)
+    let mut verdict = String::new();
+    for AssetSupply { asset, total, sum } in &view.assets {
+        table.row([asset.clone(), total.to_string()]);
+        let sum =
+            if view.consistent { listed.get(&**asset).copied().unwrap_or(0) } else { units(sum.unwrap_or(*total)) };
+        let difference = sum.saturating_sub(units(*total));
+        if difference != 0 {
+            let [sum, by] = [sum, difference.saturating_abs()].map(|units| Decimal::new(units, EXPONENT).trimmed());
+            let way = if difference > 0 { "much" } else { "little" };
+            verdict +=
+                &format!("THE LEDGER DOES NOT ADD UP: the balances have {sum} {asset}, which is {by} too {way}\n");
+        }
+    }
+    if !view.consistent {
+        verdict += "do not add up the balances above: they are not those of all accounts at one moment\n";
+    } else if verdict.is_empty() {
+        verdict += "the balances above add up to it\n";
+    }
+    format!("\n{table}the supply is deposits minus withdrawals up to sequence {}\n{verdict}", view.sequence)
+}
+
+/// The power of ten of the smallest amount.
+const EXPONENT: i8 = -(Amount::DECIMALS as i8);
+
+/// An amount in those units. One that no node can have is above every supply.
+fn units(amount: Decimal) -> i128 {
+    amount.to_string().parse().map_or(i128::MAX, |Amount(units)| units.cast_signed())
 }
 
 pub fn stored_transfer(view: &StoredTransferView) -> String {

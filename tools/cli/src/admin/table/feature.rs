@@ -214,6 +214,8 @@ pub fn operators(o: &FeatureOperators) -> String {
 fn pending_transfer(transfer: &PendingTransfer) -> String {
     let PendingTransfer { from, to, amount, asset, id, .. } = transfer;
     let action = match (from.as_deref().map(IdOrName::argument), to.as_deref().map(IdOrName::argument)) {
+        (Some(from), _) if transfer.booking => return format!("book-difference {from} -{amount} {asset} --id {id}"),
+        (None, Some(to)) if transfer.booking => format!("book-difference {to}"),
         (Some(from), Some(to)) => format!("transfer {from} {to}"),
         (Some(from), None) => format!("withdraw {from}"),
         (None, to) => format!("deposit {}", to.unwrap_or_default()),

@@ -10,8 +10,8 @@ pub mod site;
 use crate::upgrade::restart::summary;
 use lockstep_api::admin::protocol::{
     BookView, CapacityView, CommandResult, CounterView, DayView, FeedState, FeedView, FirmView, InstrumentView,
-    LevelView, ObstructedView, OrderView, RecordOutcome, Reply, RestartState, RestartView, SessionView, StatusView,
-    TradeView, TransferView,
+    LedgerFault, LevelView, ObstructedView, OrderView, RecordOutcome, Reply, RestartState, RestartView, SessionView,
+    StatusView, TradeView, TransferView,
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::Table;
@@ -216,8 +216,8 @@ fn entry_line(s: &StatusView) -> String {
     if s.is_cancel_only {
         line += ", but CANCEL-ONLY: the disk is nearly full";
     }
-    if s.suspended {
-        line += &format!("; {}", StatusView::SUSPENDED);
+    for warning in LedgerFault::warnings(s.ledger_fault, s.suspended) {
+        line += &format!("; {warning}");
     }
     if let Some(until) = s.cancel_only_until {
         line += &format!("; CANCEL-ONLY WINDOW until {}", Utc(until));

@@ -33,17 +33,17 @@ lockstep admin transfer fee-account ALFA 0.25 USD --id 1
 lockstep admin define firm --id 2 --code GAMA --rename
 ";
 const STATEMENTS: &str = "\
-account,firm,asset,opening,deposit,withdrawal,transfer,trade,fee,closing
-0,fee-account,BTC,0,0,0,0,0,0.00006,0.00006
-0,fee-account,ETH,0,0,0,0,0,0.004,0.004
-0,fee-account,USD,0,0,0,-0.25,0,30,29.75
-1,ALFA,BTC,0,0,0,0,0.04,0,0.04
-1,ALFA,ETH,0,0,0,0,2,-0.004,1.996
-1,ALFA,USD,20000,0,0,0.25,-10000,-20,9980.25
-2,GAMA,BTC,1,0,0,0,-0.04,-0.00006,0.95994
-2,GAMA,ETH,0,2,0,0,-2,0,0
-2,GAMA,USD,0,0,-5000,0,10000,-10,4990
-3,IDLE,SHIB,10000000000000.000000000000000001,0,0,0,0,0,10000000000000.000000000000000001
+account,firm,asset,opening,deposit,withdrawal,transfer,trade,fee,unexplained,booking,closing
+0,fee-account,BTC,0,0,0,0,0,0.00006,0,0,0.00006
+0,fee-account,ETH,0,0,0,0,0,0.004,0,0,0.004
+0,fee-account,USD,0,0,0,-0.25,0,30,0,0,29.75
+1,ALFA,BTC,0,0,0,0,0.04,0,0,0,0.04
+1,ALFA,ETH,0,0,0,0,2,-0.004,0,0,1.996
+1,ALFA,USD,20000,0,0,0.25,-10000,-20,0,0,9980.25
+2,GAMA,BTC,1,0,0,0,-0.04,-0.00006,0,0,0.95994
+2,GAMA,ETH,0,2,0,0,-2,0,0,0,0
+2,GAMA,USD,0,0,-5000,0,10000,-10,0,0,4990
+3,IDLE,SHIB,10000000000000.000000000000000001,0,0,0,0,0,0,0,10000000000000.000000000000000001
 ";
 
 #[track_caller]
@@ -74,14 +74,14 @@ fn the_guide_proves_a_finished_day_and_no_forged_one() {
     let (_, snapshot, _) = take(directory, &["--in-process"]);
 
     let day = json(directory, &["show", "day"])["date"].to_string();
-    let guide = blocks(GUIDE, "sh").concat().replace("20261230", &day);
+    let guide = blocks(GUIDE, "sh")[0].replace("20261230", &day);
     assert_fails(&guide, path, "no trading day or session");
     roll(directory);
     run("lockstep admin withdraw ALFA 80 USD --id 2");
     assert!(run(&guide).ends_with(blocks(GUIDE, "text")[0]));
     assert_eq!(run(&format!("cat {day}/statements.csv")), STATEMENTS);
     assert_eq!(run(&format!("cat {day}/fees.csv")), blocks(GUIDE, "csv")[0]);
-    assert!(run(&format!("cat {day}/totals.csv")).ends_with("\nUSD,20000,0,-5000,0,0,0,15000\n"));
+    assert!(run(&format!("cat {day}/totals.csv")).ends_with("\nUSD,20000,0,-5000,0,0,0,0,0,15000\n"));
     assert!(run("lockstep admin show balances").ends_with("\nthe balances above add up to it\n"));
 
     // Without its archive, a trimmed log is exported from a snapshot within the day.

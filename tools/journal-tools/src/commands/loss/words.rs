@@ -148,10 +148,12 @@ impl Names {
             (Direction::Deposit, _) => format!("deposit {}", account(firm)),
             (Direction::Withdrawal, None) => format!("withdraw {}", account(firm)),
             (Direction::Withdrawal, Some(payee)) => format!("transfer {} {}", account(firm), account(payee)),
+            (Direction::BookedDebit | Direction::BookedCredit, _) => format!("book-difference {}", account(firm)),
         };
+        let sign = if direction == Direction::BookedDebit { "-" } else { "" };
         // Only its wallet may repeat the transfer of a series, so that one must not read as a command.
         Some(if series == 0 {
-            format!("{action} {amount} {asset} --id {id}")
+            format!("{action} {sign}{amount} {asset} --id {id}")
         } else {
             format!("number {id} of the wallet's series {series} ({action} {amount} {asset})")
         })

@@ -1,5 +1,6 @@
 //! The section `Funds`: the assets with their balances, each instrument's funding, and the stored transfers. Holds are
-//! not stored; loading calculates them again.
+//! not stored; loading calculates them again. If the ledger has stopped the venue, the section ends with the running
+//! sums that differ from their supply. A load must not calculate those, or a node that has restarted could stop alone.
 
 use crate::image::Loaded;
 use crate::image::definition::directory::walk_currency;
@@ -14,9 +15,9 @@ impl StateMachine {
     pub(crate) fn write_funds(&self, writer: &mut Writer<'_>) {
         let ledger = &self.risk.ledger;
         writer.put(ledger.assets().len() as u32);
-        for (mut code, mut supply) in ledger.assets() {
+        for (mut code, mut totals) in ledger.assets() {
             walk_currency(writer, &mut code);
-            writer.u128(&mut supply.0);
+            writer.u128(&mut totals.supply);
             let used = || ledger.holders(code).filter(|(_, balance)| balance.total != 0);
             writer.put(used().count() as u32);
             for (firm, balance) in used() {
@@ -29,6 +30,15 @@ impl StateMachine {
             self.write_funding(id, writer);
         }
         self.write_transfers(writer);
+        if self.is_stopped_by_ledger() || self.is_suspended_for_ledger() {
+            writer.flag(&mut self.is_suspended_for_ledger());
+            let differing = || ledger.assets().filter(|(_, totals)| totals.differ());
+            writer.put(differing().count() as u32);
+            for (mut code, mut totals) in differing() {
+                walk_currency(writer, &mut code);
+                writer.u128(&mut totals.sum);
+            }
+        }
     }
 
     /// Writes nothing unless the instrument is funded.
@@ -50,14 +60,45 @@ impl StateMachine {
         }
     }
 
-    /// The firms and the instruments must have been read. `check_invariants` compares the amounts.
+    /// The firms and the instruments must have been read.
     pub(crate) fn read_funds(&mut self, reader: &mut Reader<'_>) -> Loaded {
         self.read_assets(reader)?;
         let instruments: Vec<Locate> = self.instruments.defined().collect();
         for id in instruments {
             self.read_funding(id, reader)?;
         }
-        self.read_transfers(reader)
+        self.read_transfers(reader)?;
+        if self.features.corrections_0_5 { self.read_running_sums(reader) } else { Ok(()) }
+    }
+
+    fn read_running_sums(&mut self, reader: &mut Reader<'_>) -> Loaded {
+        let ledger = &mut self.risk.ledger;
+        for (code, totals) in Vec::from_iter(ledger.assets()) {
+            ledger.load_sum(code, totals.supply);
+        }
+        if reader.remaining() == 0 {
+            return Ok(());
+        }
+        let mut is_for_ledger = false;
+        reader.flag(&mut is_for_ledger);
+        let mut last = Currency::NONE;
+        for _ in 0..reader.get()? {
+            let mut code = Currency::NONE;
+            let mut sum = 0;
+            walk_currency(reader, &mut code);
+            reader.u128(&mut sum);
+            reader.check()?;
+            if code <= last || !ledger.has_asset(code) || sum == ledger.supply(code).0 {
+                return Err(reader.invalid("a running sum is out of order, has no asset, or equals the supply"));
+            }
+            ledger.load_sum(code, sum);
+            last = code;
+        }
+        match &mut self.suspension {
+            Some(suspension) if is_for_ledger || ledger.has_mismatch() => suspension.is_for_ledger = is_for_ledger,
+            _ => return Err(reader.invalid("the ledger has stopped a venue that is not suspended, or has no cause")),
+        }
+        Ok(())
     }
 
     fn read_assets(&mut self, reader: &mut Reader<'_>) -> Loaded {

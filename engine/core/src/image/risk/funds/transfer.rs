@@ -56,7 +56,13 @@ impl StateMachine {
             self.risk.ledger.transfers.store(stored, kept);
             last = (firm, id);
         }
-        if self.features.corrections_0_3 { self.read_series(reader) } else { Ok(()) }
+        if self.features.corrections_0_3 {
+            self.read_series(reader)?;
+        }
+        if self.risk.ledger.transfers.has_booking() && !self.features.corrections_0_5 {
+            return Err(reader.invalid("a transfer books a difference without its feature"));
+        }
+        Ok(())
     }
 
     fn read_series(&mut self, reader: &mut Reader<'_>) -> Loaded {

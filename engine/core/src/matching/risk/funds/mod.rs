@@ -5,4 +5,5 @@
 pub(crate) mod budget;
 pub(crate) mod funded;
 mod market_buy;
+mod mismatch;
 pub(crate) mod transfer;

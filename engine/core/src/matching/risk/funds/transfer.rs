@@ -28,7 +28,7 @@ impl StateMachine {
         // With the policy `Ignore`, the parts reach this rule even without their feature.
         let parts = if self.features.corrections_0_3 { record.parts() } else { Parts::NONE };
         let terms = TransferTerms::read(&Transfer::from_archived(body), parts).ok_or(Refusal::Value)?;
-        self.check_undecided(&terms)?;
+        self.check_decidable(&terms)?;
         let verdict = self.check_terms(&terms);
         // Until the first asset exists, the feature `funds` can be reverted, and would take the outcome with it.
         let is_final = self.features.corrections_0_3 && self.risk.ledger.is_used();
@@ -37,7 +37,11 @@ impl StateMachine {
             Err(why) => Transferred::refused(terms, why),
             Ok(()) => {
                 self.confirm_transfer(&terms, record)?;
-                self.risk.ledger.transfer(&terms)
+                let mut outcome = self.risk.ledger.transfer(&terms);
+                if cfg!(debug_assertions) && self.capacity.forgets_debit && terms.payee.is_some() {
+                    self.risk.ledger.forget_debit(&mut outcome);
+                }
+                outcome
             }
         };
         self.decide_transfer(outcome, out);
@@ -83,8 +87,25 @@ impl StateMachine {
         if !self.features.funds {
             return Err(Refusal::UnknownKind);
         }
-        self.check_undecided(terms)?;
+        self.check_decidable(terms)?;
         self.check_terms(terms)
+    }
+
+    /// The checks whose refusal uses no id, so that the operator can send the same transfer again.
+    fn check_decidable(&self, terms: &TransferTerms) -> Result<(), Refusal> {
+        let is_booking = terms.direction.is_booking();
+        if is_booking && !self.features.corrections_0_5 {
+            // An earlier release does not know the direction.
+            return Err(Refusal::Value);
+        }
+        self.check_undecided(terms)?;
+        if is_booking {
+            self.risk.ledger.check_booking(terms)
+        } else if terms.series == 0 && terms.is_payout() && self.is_stopped_by_ledger() {
+            Err(Refusal::LedgerMismatch)
+        } else {
+            Ok(())
+        }
     }
 
     /// Checks that a transfer can get an outcome now. This check precedes that of the terms, so that a retry is
@@ -114,12 +135,15 @@ impl StateMachine {
 
     /// Returns whether a transfer of a series would take money from a firm while the firm or the venue is killed, or
     /// trading is suspended. A manual transfer is never frozen, so that an operator can correct a trade or a loss.
+    /// A mismatch suspends trading only at the end of its batch, so it is tested here too.
     fn is_frozen(&self, terms: &TransferTerms) -> bool {
         // The fee account cannot be killed, and exists even before the table of firms does.
         let is_firm_killed = terms.firm != FirmId::FEES && self.risk.firm(terms.firm).entry == EntryState::Killed;
         let is_killed = is_firm_killed || self.risk.entry == EntryState::Killed;
         let takes_money = terms.series != 0 && terms.direction == Direction::Withdrawal;
-        self.features.corrections_0_4 && takes_money && (is_killed || self.is_suspended())
+        self.features.corrections_0_4
+            && takes_money
+            && (is_killed || self.is_suspended() || self.is_stopped_by_ledger())
     }
 
     /// The two-operator rule: a manual transfer takes effect when a second operator sends the same terms.

@@ -3,6 +3,9 @@
 //! Most accounts have few of the assets, so a balance gets an entry only when it is first credited. Address space for
 //! all entries is reserved in advance, so a credit never allocates or fails. Which entries exist, and in which order,
 //! differs between replicas, and must not influence an outcome.
+//!
+//! Every write of a total also updates its asset's running sum, so a ledger that no longer adds up is noticed at once
+//! and without a scan (decision 0170).
 
 use crate::table::{Progress, grow_in_steps, in_steps};
 use alloc::vec::Vec;
@@ -27,6 +30,22 @@ impl Balance {
     }
 }
 
+/// Two counts of one asset, which are equal unless a release has a bug.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Totals {
+    /// Deposits minus withdrawals.
+    pub supply: u128,
+    /// The running sum of all balances.
+    pub sum: u128,
+}
+
+impl Totals {
+    #[inline(always)]
+    pub fn differ(self) -> bool {
+        self.supply != self.sum
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Balances {
     /// The highest firm id plus one. Account 0 is the fee account.
@@ -37,6 +56,10 @@ pub(super) struct Balances {
     /// For each group of 64 assets and each account, a bit for each asset with an entry. It lets an account's balances
     /// be listed without reading every row.
     credited: Vec<Vec<u64>>,
+    /// By asset index.
+    totals: Vec<Totals>,
+    /// The number of assets whose totals differ.
+    mismatch_count: usize,
 }
 
 impl Balances {
@@ -66,6 +89,7 @@ impl Balances {
         let length = (asset + 1) * self.account_count;
         assert!(length < self.entries.capacity(), "an entry is reserved for every balance");
         grow_in_steps(&mut self.slots, length, EMPTY, progress);
+        self.totals.push(Totals::default());
         if asset.is_multiple_of(WORD_BITS) {
             let mut words = Vec::new();
             grow_in_steps(&mut words, self.account_count, 0, progress);
@@ -94,9 +118,8 @@ impl Balances {
     #[inline(always)]
     pub fn debit(&mut self, asset: usize, firm: FirmId, amount: u128) -> Amount {
         let slot = self.slot(asset, firm);
-        let total = &mut self.entries[slot as usize].total;
-        *total = total.checked_sub(amount).expect("a payment is covered by a hold, a budget or a check");
-        Amount(*total)
+        let total = self.entries[slot as usize].total.checked_sub(amount);
+        self.set_total(asset, slot, total.expect("a payment is covered by a hold, a budget or a check"))
     }
 
     /// Returns the balance afterwards.
@@ -106,9 +129,39 @@ impl Balances {
         if slot == EMPTY {
             slot = self.add_entry(asset, firm);
         }
-        let total = &mut self.entries[slot as usize].total;
-        *total = total.strict_add(amount);
-        Amount(*total)
+        self.set_total(asset, slot, self.entries[slot as usize].total.strict_add(amount))
+    }
+
+    /// The only place that writes a total. It is not inlined, so that the running sum follows from the values that are
+    /// stored, and not from the caller's arithmetic.
+    #[inline(never)]
+    fn set_total(&mut self, asset: usize, slot: u32, total: u128) -> Amount {
+        let before = core::mem::replace(&mut self.entries[slot as usize].total, total);
+        let totals = self.totals[asset];
+        self.set_totals(asset, Totals { sum: totals.sum.wrapping_add(total).wrapping_sub(before), ..totals });
+        Amount(total)
+    }
+
+    #[inline(always)]
+    pub fn totals(&self, asset: usize) -> Totals {
+        self.totals[asset]
+    }
+
+    #[inline(always)]
+    pub fn set_totals(&mut self, asset: usize, totals: Totals) {
+        let before = core::mem::replace(&mut self.totals[asset], totals);
+        self.mismatch_count = self.mismatch_count + usize::from(totals.differ()) - usize::from(before.differ());
+    }
+
+    #[inline(always)]
+    pub fn has_mismatch(&self) -> bool {
+        self.mismatch_count != 0
+    }
+
+    /// Like [`Self::totals`], but adds up the balances instead of trusting the running sum, which it saturates.
+    pub fn counted(&self, asset: usize) -> Totals {
+        let sum = self.of_asset(asset).fold(0u128, |sum, (_, balance)| sum.saturating_add(balance.total));
+        Totals { sum, ..self.totals[asset] }
     }
 
     /// The balances of an asset that have an entry, by ascending firm id.
@@ -123,10 +176,12 @@ impl Balances {
         set_bits(self.credited.iter().filter_map(move |words| words.get(firm.0 as usize).copied()))
     }
 
-    /// Returns whether the balances without an entry are 0, and each other entry has a bit.
+    /// Returns whether the balances without an entry are 0, each other entry has a bit, and the mismatches are counted.
     pub fn is_consistent(&self) -> bool {
         let bits: usize = self.credited.iter().flatten().map(|word| word.count_ones() as usize).sum();
-        self.entries.get(EMPTY as usize) == Some(&Balance::default()) && self.entries.len() == 1 + bits
+        self.entries.get(EMPTY as usize) == Some(&Balance::default())
+            && self.entries.len() == 1 + bits
+            && self.totals.iter().filter(|totals| totals.differ()).count() == self.mismatch_count
     }
 
     #[inline(always)]

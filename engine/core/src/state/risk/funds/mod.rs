@@ -2,7 +2,8 @@
 //!
 //! **Invariant:** the balances of an asset add up to its supply, which is at most [`Amount::MAX`]. Every amount that
 //! moves is part of a balance, so no settlement can overflow. The arithmetic is checked all the same: after a bug, the
-//! node aborts instead of wrapping to unlimited funds.
+//! node aborts instead of wrapping to unlimited funds. A bug that creates or loses money shows in
+//! [`Ledger::has_mismatch`], and such a ledger stays usable, so that an operator can repair it.
 //!
 //! The ledger knows nothing of orders or books. Holds and settlements are reachable only through
 //! `state/risk/exposure.rs`. It allocates only for an operator's record.
@@ -16,6 +17,7 @@ mod transfer;
 use super::OrderRisk;
 use crate::table::Progress;
 use alloc::vec::Vec;
+pub(crate) use balances::Totals;
 use balances::{Balance, Balances, WORD_BITS, set_bits};
 use lockstep_record::event::{Payment, Settlement};
 use lockstep_record::{
@@ -51,8 +53,6 @@ pub(crate) struct Ledger {
 #[derive(Debug)]
 struct Asset {
     code: Currency,
-    /// Deposits minus withdrawals.
-    supply: u128,
     /// The asset's index in `Ledger::sorted`.
     rank: usize,
 }
@@ -117,17 +117,29 @@ impl Ledger {
             self.assets[*later].rank += 1;
         }
         self.sorted.insert(rank, index);
-        self.assets.push(Asset { code, supply: 0, rank });
+        self.assets.push(Asset { code, rank });
         index
     }
 
-    /// Adds a new asset from an image. The firms must be in range; `check_invariants` compares the amounts.
+    /// Adds a new asset from an image. The firms must be in range.
     pub fn load_asset(&mut self, code: Currency, supply: Amount, totals: &[(FirmId, Amount)]) {
         let index = self.add_asset(code, &mut || ());
-        self.assets[index].supply = supply.0;
+        self.balances.set_totals(index, Totals { supply: supply.0, sum: 0 });
         for (firm, total) in totals {
             self.balances.credit(index, *firm, total.0);
         }
+    }
+
+    /// Sets the running sum of an existing asset from an image.
+    pub fn load_sum(&mut self, code: Currency, sum: u128) {
+        let index = self.index(code).expect("the asset exists");
+        self.balances.set_totals(index, Totals { sum, ..self.balances.totals(index) });
+    }
+
+    /// Returns whether the running sum of any asset differs from its supply.
+    #[inline(always)]
+    pub fn has_mismatch(&self) -> bool {
+        self.balances.has_mismatch()
     }
 
     /// Returns whether the firm has the funds for a new order. `replaced` is the order that it replaces, in the same
@@ -250,15 +262,19 @@ impl Ledger {
         self.index(code).is_some()
     }
 
-    /// Each asset with its supply, in ascending order of code.
-    pub fn assets(&self) -> impl ExactSizeIterator<Item = (Currency, Amount)> {
-        let assets = self.sorted.iter().map(|index| &self.assets[*index]);
-        assets.map(|asset| (asset.code, Amount(asset.supply)))
+    /// Each asset with its supply and its running sum, in ascending order of code.
+    pub fn assets(&self) -> impl ExactSizeIterator<Item = (Currency, Totals)> {
+        self.sorted.iter().map(|index| (self.assets[*index].code, self.balances.totals(*index)))
+    }
+
+    /// An asset's supply, and the sum that reading all of its balances gives. Both are 0 if the asset is unknown.
+    pub fn counted(&self, code: Currency) -> Totals {
+        self.index(code).map_or(Totals::default(), |index| self.balances.counted(index))
     }
 
     /// An asset's deposits minus its withdrawals; 0 if the asset is unknown.
     pub fn supply(&self, code: Currency) -> Amount {
-        Amount(self.index(code).map_or(0, |index| self.assets[index].supply))
+        Amount(self.index(code).map_or(0, |index| self.balances.totals(index).supply))
     }
 
     /// An account's balance of an asset; 0 if the firm or the asset is unknown.

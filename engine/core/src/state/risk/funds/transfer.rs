@@ -4,7 +4,7 @@
 //! those with the highest ids. An id that was evicted is below all of them, and such ids are refused. Above that, ids
 //! may arrive in any order.
 
-use super::Ledger;
+use super::{Ledger, Totals};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use lockstep_record::event::{Refusal, Transferred};
@@ -42,6 +42,8 @@ pub(crate) struct Transfers {
     unconfirmed: BTreeSet<(FirmId, u64)>,
     /// The number of those in `manual` that were cancelled. An image omits it.
     canceled_count: usize,
+    /// The number of those in `manual` that book a difference. An image omits it.
+    booking_count: usize,
     /// The last decided number of each series, from series 1 on.
     pub last_numbers: [u64; SERIES_MAX as usize],
     /// The most decimal places of a deposit or a withdrawal, for the assets with fewer than [`Amount::DECIMALS`].
@@ -84,7 +86,10 @@ impl Transfers {
                 assert!(self.unconfirmed.remove(&(firm, id)), "an outcome never changes");
                 stored[at] = transfer;
             }
-            Err(at) => stored.insert(at, transfer),
+            Err(at) => {
+                self.booking_count += usize::from(transfer.terms.direction.is_booking());
+                stored.insert(at, transfer);
+            }
         }
         if matches!(transfer.state, TransferState::Unconfirmed(_)) {
             self.unconfirmed.insert((firm, id));
@@ -94,6 +99,7 @@ impl Transfers {
         }
         for evicted in stored.drain(..stored.len().saturating_sub(kept)) {
             self.unconfirmed.remove(&(firm, evicted.terms.id));
+            self.booking_count -= usize::from(evicted.terms.direction.is_booking());
             if evicted.state == CANCELED {
                 self.canceled_count -= 1;
             }
@@ -110,9 +116,15 @@ impl Transfers {
         self.canceled_count != 0 || self.unreported.iter().any(|it| it.refusal == Some(Refusal::TransferCanceled))
     }
 
-    /// Returns whether the count of cancelled transfers is right. It reads all transfers.
+    /// Returns whether an image would have a booking of a difference.
+    pub fn has_booking(&self) -> bool {
+        self.booking_count != 0 || self.unreported.iter().any(|it| it.terms.direction.is_booking())
+    }
+
+    /// Returns whether the counts of cancelled transfers and of bookings are right. It reads all transfers.
     pub(super) fn is_consistent(&self) -> bool {
         self.all().filter(|it| it.state == CANCELED).count() == self.canceled_count
+            && self.all().filter(|it| it.terms.direction.is_booking()).count() == self.booking_count
     }
 
     /// An account's manual transfers, by id.
@@ -142,39 +154,67 @@ impl Ledger {
         let asset = self.index(terms.asset).ok_or(Refusal::AssetUnknown)?;
         // Trades and fees leave finer amounts, which a transfer within the venue must be able to correct.
         if terms.payee.is_none()
+            && !terms.direction.is_booking()
             && let Some(decimals) = self.transfers.precisions.get(&terms.asset)
             && !terms.amount.has_at_most(*decimals)
         {
             return Err(Refusal::TransferTooPrecise);
         }
+        let supply = self.balances.totals(asset).supply;
+        let available = || self.balances.get(asset, terms.firm).available();
         let (limit, refusal) = match terms.direction {
-            Direction::Deposit => (Amount::MAX.0.strict_sub(self.assets[asset].supply), Refusal::SupplyExceeded),
-            Direction::Withdrawal => (self.balances.get(asset, terms.firm).available(), Refusal::InsufficientFunds),
+            Direction::Deposit => (Amount::MAX.0.strict_sub(supply), Refusal::SupplyExceeded),
+            // Only in a ledger that does not add up can a balance exceed the supply.
+            Direction::Withdrawal if terms.is_payout() => (available().min(supply), Refusal::InsufficientFunds),
+            Direction::Withdrawal | Direction::BookedDebit => (available(), Refusal::InsufficientFunds),
+            Direction::BookedCredit => return Ok(()),
         };
         if terms.amount.0 > limit { Err(refusal) } else { Ok(()) }
+    }
+
+    /// Checks that a booking reduces its asset's difference, and does not reverse it. It reads all balances of the
+    /// asset, so that a difference which the running sum has missed can be booked too.
+    pub fn check_booking(&self, terms: &TransferTerms) -> Result<(), Refusal> {
+        let Totals { supply, sum } = self.counted(terms.asset);
+        let (higher, lower) = if terms.direction == Direction::BookedDebit { (sum, supply) } else { (supply, sum) };
+        if terms.amount.0 > higher.saturating_sub(lower) { Err(Refusal::DifferenceExceeded) } else { Ok(()) }
     }
 
     /// Moves the amount of a transfer that [`Self::check_transfer`] accepts.
     pub fn transfer(&mut self, terms: &TransferTerms) -> Transferred {
         let asset = self.index(terms.asset).expect("the transfer was checked");
-        let supply = &mut self.assets[asset].supply;
+        let totals = self.balances.totals(asset);
         let amount = terms.amount.0;
         let mut payee_total = Amount::ZERO;
         let total = match (terms.direction, terms.payee) {
             (Direction::Deposit, _) => {
-                *supply = supply.strict_add(amount);
+                self.balances.set_totals(asset, Totals { supply: totals.supply.strict_add(amount), ..totals });
                 self.balances.credit(asset, terms.firm, amount)
             }
             (Direction::Withdrawal, None) => {
-                *supply = supply.strict_sub(amount);
+                self.balances.set_totals(asset, Totals { supply: totals.supply.strict_sub(amount), ..totals });
                 self.balances.debit(asset, terms.firm, amount)
             }
             (Direction::Withdrawal, Some(payee)) => {
                 payee_total = self.balances.credit(asset, payee, amount);
                 self.balances.debit(asset, terms.firm, amount)
             }
+            (Direction::BookedDebit, _) => {
+                self.balances.set_totals(asset, self.balances.counted(asset));
+                self.balances.debit(asset, terms.firm, amount)
+            }
+            (Direction::BookedCredit, _) => {
+                self.balances.set_totals(asset, self.balances.counted(asset));
+                self.balances.credit(asset, terms.firm, amount)
+            }
         };
         Transferred { terms: *terms, refusal: None, total, payee_total }
+    }
+
+    /// Turns a payment between accounts into that of a wrong release, which does not debit the payer.
+    pub fn forget_debit(&mut self, outcome: &mut Transferred) {
+        let TransferTerms { firm, asset, amount, .. } = outcome.terms;
+        outcome.total = self.balances.credit(self.index(asset).expect("the asset was paid"), firm, amount.0);
     }
 
     /// Keeps only what a release without the feature `corrections_0_3` can store. A transfer that was not applied, or

@@ -299,6 +299,7 @@ impl Oracle {
                 refuse(exceeds(self.ledger.total(firm, asset)), Refusal::InsufficientFunds)
             }
             Direction::Withdrawal => refuse(exceeds(self.available_funds(firm, asset)), Refusal::InsufficientFunds),
+            Direction::BookedDebit | Direction::BookedCredit => unreachable!("the oracle's ledger always adds up"),
         }
     }
 

@@ -20,20 +20,19 @@ pub struct Cause {
 
 #[derive(Debug, Default)]
 pub struct Postings {
-    /// The balances by firm id and asset, until the selection begins. It can begin inside a batch, where no state is at
-    /// hand.
-    opening: BTreeMap<(u32, Currency), Amount>,
+    /// The balances by firm id and asset. The selection can begin inside a batch, where no state is at hand.
+    balances: BTreeMap<(u32, Currency), Amount>,
 }
 
 impl Postings {
     /// Loads the balances from a state.
     pub fn take(&mut self, machine: &StateMachine) {
-        self.opening = machine.balances().map(|it| ((it.firm.0, it.asset), it.total)).collect();
+        self.balances = machine.balances().map(|it| ((it.firm.0, it.asset), it.total)).collect();
     }
 
     /// Writes the opening balances, where the selection begins.
-    pub fn open(&mut self, location: &Location, definitions: &Definitions, out: &mut Out) {
-        for ((firm, asset), total) in std::mem::take(&mut self.opening) {
+    pub fn open(&self, location: &Location, definitions: &Definitions, out: &mut Out) {
+        for (&(firm, asset), &total) in &self.balances {
             let firm = FirmId(firm);
             let change = total.0.cast_signed();
             if change != 0 {
@@ -51,8 +50,8 @@ impl Postings {
         definitions: &Definitions,
         out: &mut Out,
     ) {
+        let before = self.balances.insert((posting.firm.0, posting.asset), posting.total).unwrap_or(Amount::ZERO);
         if !out.selects(location) {
-            self.opening.insert((posting.firm.0, posting.asset), posting.total);
             return;
         }
         let kind = match posting.kind {
@@ -61,8 +60,15 @@ impl Postings {
             PostingKind::Transfer => "transfer",
             PostingKind::Trade => "trade",
             PostingKind::Fee => "fee",
+            PostingKind::Booking => "booking",
         };
-        row(kind, posting, cause, location, definitions, out);
+        let expected = Amount(before.0.wrapping_add_signed(posting.change));
+        row(kind, &Posting { total: expected, ..*posting }, cause, location, definitions, out);
+        if posting.total != expected {
+            // Only a wrong release gets here. This row shows which account has the money that it has invented or lost.
+            let change = posting.total.0.wrapping_sub(expected.0).cast_signed();
+            row("unexplained", &Posting { change, ..*posting }, cause, location, definitions, out);
+        }
     }
 }
 

@@ -238,13 +238,8 @@ impl<S: Storage> SnapshotAgent<S> {
         let Some(state_copy) = &mut self.state_copy else {
             return false;
         };
-        match state_copy.save() {
-            Ok(header) => {
-                let index = header.info.tail.index;
-                self.newest.set(&self.storage, index);
-                tracing::info!(index, bytes = header.file_length, "snapshot taken");
-                true
-            }
+        match self.newest.save(&self.storage, state_copy) {
+            Ok(()) => true,
             Err(fatal) => {
                 self.failures.add(1);
                 let seconds = self.backoff.on_failure(now.monotonic_ns);

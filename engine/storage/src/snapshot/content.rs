@@ -117,6 +117,10 @@ pub fn save<S: Storage>(
     writer.bytes(&streams.marks.encode())?;
     writer.section(FEED_TAG)?;
     writer.bytes(&checkpoint.encode())?;
+    if let Some(unbalanced) = machine.find_unbalanced_asset() {
+        writer.section(snapshot::UNBALANCED_TAG)?;
+        writer.bytes(&unbalanced.asset.padded())?;
+    }
     writer.finish(&SnapshotInfo {
         cluster_id,
         timeline_id,

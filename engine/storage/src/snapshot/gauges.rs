@@ -1,13 +1,16 @@
 //! The metrics of the newest snapshot.
 
+use super::StateCopy;
 use lockstep_journal::snapshot::snapshot_name;
 use lockstep_journal::storage::Storage;
 use lockstep_runtime::counters::{Counter, CounterId, Counters};
+use lockstep_runtime::fatal::Fatal;
 
 #[derive(Debug)]
 pub(super) struct NewestSnapshot {
     index: Counter,
     written_ms: Counter,
+    scan_failed: Counter,
 }
 
 impl NewestSnapshot {
@@ -15,7 +18,19 @@ impl NewestSnapshot {
         Self {
             index: counters.counter(CounterId::SnapshotIndex),
             written_ms: counters.counter(CounterId::SnapshotTimeMs),
+            scan_failed: counters.counter(CounterId::LedgerScanFailed),
         }
+    }
+
+    /// Takes a snapshot, and publishes the result.
+    pub fn save<S: Storage>(&self, storage: &S, state_copy: &mut StateCopy<S>) -> Result<(), Fatal> {
+        let saved = state_copy.save();
+        self.scan_failed.set(state_copy.has_scan_failed().into());
+        let header = saved?;
+        let index = header.info.tail.index;
+        self.set(storage, index);
+        tracing::info!(index, bytes = header.file_length, "snapshot taken");
+        Ok(())
     }
 
     /// `index` is that of the snapshot's last batch; 0 = there is none.

@@ -107,7 +107,7 @@ pub fn take<S: Storage>(
     if state_copy.tail().index <= state_copy.last_saved() {
         return Ok(None);
     }
-    state_copy.save().map(Some)
+    state_copy.save_replayed().map(Some)
 }
 
 /// Takes the snapshot after exactly batch `index`, the last one that a backed-out release applies. Removes its later
@@ -124,7 +124,7 @@ pub fn take_floor<S: Storage>(storage: &S, index: u64, report: &mut dyn FnMut(&s
         let what = format!("the log ends after batch {}, before batch {index}", state_copy.tail().index);
         return Err(Fatal::new(ExitCode::Incomplete, what));
     }
-    if state_copy.last_saved() == index { Ok(()) } else { state_copy.save().map(drop) }
+    if state_copy.last_saved() == index { Ok(()) } else { state_copy.save_replayed().map(drop) }
 }
 
 /// Follows the log and takes snapshots until `stop` returns true. A failed snapshot is reported and

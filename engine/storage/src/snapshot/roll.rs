@@ -76,11 +76,7 @@ impl<S: Storage> RollSnapshots<S> {
             // The roll may not be in the segments yet.
             return Ok(applied != 0);
         }
-        let header = state_copy.save()?;
-        let index = header.info.tail.index;
-        let bytes = header.file_length;
-        self.newest.set(&self.storage, index);
-        tracing::info!(index, bytes, "snapshot taken");
+        self.newest.save(&self.storage, state_copy)?;
         self.state_copy = None;
         self.backoff.on_success();
         Ok(true)

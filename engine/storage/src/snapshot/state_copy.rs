@@ -1,11 +1,13 @@
 //! A second state machine, which follows the committed log in the segments.
 //!
 //! It never applies an uncommitted batch, and its snapshots never cover more than what is durable. It compares its
-//! digests with those in the log, and writes no snapshot if they differ, or if the ledger does not conserve its assets.
+//! digests with those in the log, and writes no snapshot if they differ, or if its ledger is corrupt. A ledger whose running
+//! sums show that it does not add up is saved, because every node has that state, and a back-out needs it.
 
 use super::content::{LoadedSnapshot, StreamMarkSink, Unusable, check_no_floor, load, open_newest, save};
 use super::sink::SnapshotSink;
 use crate::replay::Replayer;
+use lockstep_core::inspect::AssetView;
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_feed::Checkpoint;
 use lockstep_journal::directory::JournalMeta;
@@ -35,6 +37,7 @@ pub struct StateCopy<S: Storage> {
     synced: u64,
     /// Index of the last known snapshot; 0 = none.
     last_saved: u64,
+    has_scan_failed: bool,
 }
 
 impl<S: Storage> StateCopy<S> {
@@ -120,6 +123,7 @@ impl<S: Storage> StateCopy<S> {
             timeline_id,
             synced: from.position.segment(meta.segment_data_length),
             last_saved: from.index,
+            has_scan_failed: false,
         })
     }
 
@@ -188,20 +192,34 @@ impl<S: Storage> StateCopy<S> {
         self.day().is_rolled() && self.last_saved < self.sink.streams.stream_index
     }
 
-    /// Writes a snapshot of the current state, and reads it back.
+    /// Whether the scan of the ledger has prevented the last [`Self::save`].
+    pub fn has_scan_failed(&self) -> bool {
+        self.has_scan_failed
+    }
+
+    /// Scans the ledger, writes a snapshot of the current state, and reads it back.
     pub fn save(&mut self) -> Result<SnapshotHeader, Fatal> {
+        let miscounted = self.machine().find_miscounted_asset();
+        self.has_scan_failed = miscounted.is_some();
+        if let Some(AssetView { asset, supply, sum }) = miscounted {
+            return Err(
+                self.ledger_fatal(&format!("the balances of {asset} add up to {sum}, and its supply is {supply}"))
+            );
+        }
+        self.save_replayed()
+    }
+
+    /// Like [`Self::save`], for a state copy that was started for this snapshot. If its balances differ from their
+    /// running sum, that is due to the release and not to this host's memory, and must not prevent a back-out.
+    pub fn save_replayed(&mut self) -> Result<SnapshotHeader, Fatal> {
         assert!(!injected::has("crashes-at-snapshot"), "a test has injected a crash");
         if let Some(difference) = self.replayer.difference() {
             let what = format!("the state does not match the log: {difference}");
             return Err(Fatal::new(ExitCode::CheckFailed, what));
         }
         if let Err(violation) = self.replayer.machine.check_ledger() {
-            let what = format!(
-                "the ledger is inconsistent after batch {}: {violation}. Stop all withdrawals, keep the journal, and report this \
-                 as a bug",
-                self.tail().index
-            );
-            return Err(Fatal::new(ExitCode::CheckFailed, what));
+            self.has_scan_failed = true;
+            return Err(self.ledger_fatal(violation));
         }
         if self.target.describe() == self.storage.describe() {
             self.sync_log().map_err(|e| storage_fatal(&e))?;
@@ -217,6 +235,13 @@ impl<S: Storage> StateCopy<S> {
         }
         self.last_saved = tail.index;
         Ok(header)
+    }
+
+    fn ledger_fatal(&self, violation: &str) -> Fatal {
+        let index = self.tail().index;
+        let what =
+            format!("the ledger is inconsistent after batch {index}: {violation}. Follow docs/how-to/wrong-ledger.md");
+        Fatal::new(ExitCode::CheckFailed, what)
     }
 
     /// Syncs the log up to the current state. With the policy `local` it may not be on disk yet,

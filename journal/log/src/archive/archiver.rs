@@ -5,7 +5,7 @@ use super::retention::{Retention, TrimPlan, expiry_point, plan};
 use super::{Archive, ArchiveError, ArchiveKind};
 use crate::directory::JournalMeta;
 use crate::segment::segment_number;
-use crate::snapshot::{self, SnapshotFile, SnapshotInfo};
+use crate::snapshot::{self, SnapshotFile, SnapshotHeader};
 use crate::storage::{Storage, StorageError};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +29,7 @@ pub struct Archiver<S: Storage, A: Storage> {
     archive: Option<Archive<A>>,
     retention: Retention,
     /// Metadata of verified snapshots by index. A damaged one is verified again, because it may have been repaired.
-    known: BTreeMap<u64, SnapshotInfo>,
+    known: BTreeMap<u64, SnapshotHeader>,
 }
 
 impl<S: Storage, A: Storage> Archiver<S, A> {
@@ -84,8 +84,7 @@ impl<S: Storage, A: Storage> Archiver<S, A> {
         let segments = numbers(ArchiveKind::Segment);
         let indices = numbers(ArchiveKind::Snapshot).into_iter();
         let snapshots = indices.filter_map(|i| archive.snapshot_info(i));
-        let is_own = |info: &SnapshotInfo| info.cluster_id == self.meta.cluster_id;
-        let snapshots: Vec<_> = snapshots.filter(is_own).collect();
+        let snapshots: Vec<_> = snapshots.filter(|info| info.cluster_id == self.meta.cluster_id).collect();
         let Some(point) = expiry_point(&snapshots, keep_days) else {
             return Ok(0);
         };
@@ -109,20 +108,28 @@ impl<S: Storage, A: Storage> Archiver<S, A> {
         self.known.retain(|index, _| indices.contains(index));
         for index in indices {
             if !self.known.contains_key(&index)
-                && let Some(info) = self.verified(index)?
+                && let Some(header) = self.verified(index)?
             {
-                self.known.insert(index, info);
+                self.known.insert(index, header);
             }
         }
-        let whole: Vec<_> = self.known.values().cloned().collect();
+        let whole: Vec<_> = self.known.values().map(|header| header.info.clone()).collect();
+        // The last state whose ledger added up stays as long as any later one that does not.
+        let pairs = self.known.iter().zip(self.known.values().skip(1));
+        let last_sound = pairs.filter(|((_, own), next)| !own.is_unbalanced() && next.is_unbalanced());
+        let mut pinned: Vec<u64> = last_sound.map(|((index, _), _)| *index).collect();
+        if self.archive.is_none() {
+            // No later release could recreate the state at a back-out, and the journal tools continue from it.
+            pinned.extend(snapshot::floors(&self.storage)?);
+        }
         let length = self.meta.segment_data_length;
-        Ok(plan(&whole, snapshot::floor(&self.storage)?, self.retention, now_ns, length))
+        Ok(plan(&whole, snapshot::floor(&self.storage)?, &pinned, self.retention, now_ns, length))
     }
 
-    fn verified(&self, index: u64) -> Result<Option<SnapshotInfo>, StorageError> {
+    fn verified(&self, index: u64) -> Result<Option<SnapshotHeader>, StorageError> {
         let file = SnapshotFile::open(&self.storage, index, self.meta.cluster_id);
-        match file.and_then(|file| file.verify().map(|()| file.header().info.clone())) {
-            Ok(info) => Ok(Some(info)),
+        match file.and_then(|file| file.verify().map(|()| file.header().clone())) {
+            Ok(header) => Ok(Some(header)),
             Err(snapshot::SnapshotError::Storage(error)) => Err(error),
             Err(_) => Ok(None),
         }

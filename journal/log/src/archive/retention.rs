@@ -23,10 +23,11 @@ pub struct TrimPlan {
 
 /// Returns the files that may be removed. `snapshots` are the intact ones, ascending by index;
 /// damaged ones neither count as retained nor are removed. `now_ns` is in ns since the Unix epoch.
-/// `floor` is the [replay floor](crate::snapshot::floor).
+/// `floor` is the [replay floor](crate::snapshot::floor). The snapshots with the indices `pinned` stay in any case.
 pub fn plan(
     snapshots: &[SnapshotInfo],
     floor: u64,
+    pinned: &[u64],
     retention: Retention,
     now_ns: u64,
     segment_data_length: u64,
@@ -47,7 +48,7 @@ pub fn plan(
         let is_recent = *at >= first_by_count || age_ns < retention.keep_ns;
         let precedes_day = before_day.is_some_and(|needed| needed.tail.index == info.tail.index);
         let is_needed_floor = needs_floor && info.tail.index == floor;
-        is_recent || precedes_day || is_needed_floor
+        is_recent || precedes_day || is_needed_floor || pinned.contains(&info.tail.index)
     };
     let (kept, gone): (Vec<_>, Vec<_>) = snapshots.iter().enumerate().partition(is_kept);
     let needs_begin = opened != 0 && before_day.is_none();
@@ -106,7 +107,7 @@ mod tests {
     fn check(snapshots: &[(u64, u64)], keep: u32, keep_s: u64, gone: &[u64], before: u64) {
         let snapshots: Vec<_> = snapshots.iter().map(|(i, s)| info(*i, *s)).collect();
         let retention = Retention { keep, keep_ns: keep_s * 1_000_000_000 };
-        let plan = plan(&snapshots, 0, retention, 100 * 1_000_000_000, LENGTH);
+        let plan = plan(&snapshots, 0, &[], retention, 100 * 1_000_000_000, LENGTH);
         let wanted = TrimPlan { snapshots: gone.to_vec(), segments_before: before };
         assert_eq!(plan, wanted, "{snapshots:?}");
     }
@@ -131,7 +132,7 @@ mod tests {
     fn the_snapshot_of_the_floor_stays_until_a_later_one_precedes_the_day() {
         let gone = |snapshots: &[(u64, u64)]| {
             let snapshots: Vec<_> = snapshots.iter().map(|(i, s)| info(*i, *s)).collect();
-            plan(&snapshots, 20, Retention { keep: 1, keep_ns: 0 }, 0, LENGTH).snapshots
+            plan(&snapshots, 20, &[], Retention { keep: 1, keep_ns: 0 }, 0, LENGTH).snapshots
         };
         assert_eq!(gone(&[(10, 0), (20, 15), (25, 15), (30, 15)]), [25]);
         assert_eq!(gone(&[(10, 0), (20, 15), (25, 15), (30, 28)]), [10, 20]);

@@ -1,10 +1,11 @@
 //! The replay floor: after a release was backed out, no replay of the node begins before that release's last snapshot
 //! (decision 0145). The previous release may apply the earlier batches differently.
 //!
-//! The floor is the index in the name of a file, so no damaged content can move it.
+//! The floor is the index in the name of a file, so no damaged content can move it. The files of earlier floors stay,
+//! because they tell the journal tools where the log has changed its release.
 
 use super::{list, snapshot_name};
-use crate::storage::{Storage, StorageError, remove_file, replace_file};
+use crate::storage::{Storage, StorageError, replace_file};
 
 const SUFFIX: &str = ".floor";
 
@@ -23,12 +24,17 @@ pub fn floor<S: Storage>(journal: &S) -> Result<u64, StorageError> {
     Ok(journal.list()?.iter().filter_map(|name| floor_index(name)).max().unwrap_or(0))
 }
 
+/// The indices of all floors, ascending.
+pub fn floors<S: Storage>(journal: &S) -> Result<Vec<u64>, StorageError> {
+    let mut floors: Vec<u64> = journal.list()?.iter().filter_map(|name| floor_index(name)).collect();
+    floors.sort_unstable();
+    Ok(floors)
+}
+
 /// Durably raises the floor to `index`.
 pub fn raise_floor<S: Storage>(journal: &S, index: u64) -> Result<(), StorageError> {
-    let before = floor(journal)?;
     let text = format!("A release was backed out. No replay begins before {}.\n", snapshot_name(index));
-    replace_file(journal, &floor_name(index), text.as_bytes())?;
-    if before < index { remove_file(journal, &floor_name(before)) } else { Ok(()) }
+    replace_file(journal, &floor_name(index), text.as_bytes())
 }
 
 /// Indices of the snapshots from which a replay may begin, ascending.

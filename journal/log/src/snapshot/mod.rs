@@ -12,7 +12,7 @@ mod writer;
 
 pub use file::{SnapshotError, SnapshotFile};
 pub(crate) use floor::floor_index;
-pub use floor::{floor, floor_name, list_from_floor, raise_floor};
+pub use floor::{floor, floor_name, floors, list_from_floor, raise_floor};
 pub use read_back::read_back;
 pub use writer::SnapshotWriter;
 
@@ -57,6 +57,9 @@ pub fn list<S: Storage>(storage: &S) -> Result<Vec<u64>, StorageError> {
     indices.sort_unstable();
     Ok(indices)
 }
+
+/// Tag of the section that marks a state whose ledger does not add up. It has the code of the first such asset.
+pub const UNBALANCED_TAG: u32 = 18;
 
 /// The content of a snapshot's header, except its sections. All of it follows from the log: a repair on any node, by
 /// any release, must restore the bytes that the snapshot's seal covers.
@@ -155,6 +158,11 @@ struct RawSection {
 const _: () = assert!(size_of::<RawSection>() == 48);
 
 impl SnapshotHeader {
+    /// Returns whether the state's balances do not add up to the supply.
+    pub fn is_unbalanced(&self) -> bool {
+        self.sections.iter().any(|section| section.tag == UNBALANCED_TAG)
+    }
+
     /// Encodes the header block with its checksum.
     pub fn encode(&self) -> [u8; BLOCK_LENGTH as usize] {
         let info = &self.info;

@@ -180,7 +180,7 @@ impl<S: Storage> StateSyncSender<S> {
             }
         }
         let least = Retention { keep: 1, keep_ns: 0 };
-        let plan = plan(&snapshots, floor, least, 0, data_length);
+        let plan = plan(&snapshots, floor, &[], least, 0, data_length);
         if plan.segments_before == 0 && floor == 0 {
             return Ok(Vec::new());
         }

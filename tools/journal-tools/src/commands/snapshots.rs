@@ -112,6 +112,7 @@ fn header_json(header: &SnapshotHeader) -> Value {
         "feature_set_version": info.feature_set_version,
         "day_opened_by": (info.stream_index != 0).then_some(info.stream_index),
         "position": tail.position.0,
+        "unbalanced": header.is_unbalanced(),
     })
 }
 
@@ -139,7 +140,8 @@ fn list(arguments: &ListArguments, out: &mut impl Write) -> Result<(), Failure> 
                 (header.info.tail.next_sequence - 1).to_string(),
                 Utc(header.info.tail.timestamp).to_string(),
                 header.file_length.to_string(),
-                hex::encode(header.info.state_hash),
+                hex::encode(header.info.state_hash)
+                    + if header.is_unbalanced() { ", LEDGER DOES NOT ADD UP" } else { "" },
             ]),
             Err(error) => {
                 let reason = format!("unusable: {error}");

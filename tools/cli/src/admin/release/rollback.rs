@@ -1,4 +1,5 @@
-//! `lockstep rollback`: backs a release out, with the same command on every host (decision 0145).
+//! `lockstep rollback`: backs a release out, with the same command on every host (decision 0145). The *previous* binary
+//! is the one that replaces it, which may also be a newer one that fixes its matching.
 //!
 //! The command only prepares its node, and reports that to the leader. The nodes act on the leader's record by
 //! themselves, so once that record is written, interrupting the command does not stop the back-out.
@@ -14,7 +15,8 @@ use crate::timeout::parse_timeout;
 use crate::upgrade::restart::{Binary, releases, shown, summary};
 use clap::Args;
 use lockstep_api::admin::protocol::{
-    ClusterView, Command, FeatureView, RestartNode, RestartState, RestartStatus, RestartView, UpgradeStage, UpgradeView,
+    ClusterView, Command, FeatureView, MemberView, RestartNode, RestartState, RestartStatus, RestartView, UpgradeStage,
+    UpgradeView,
 };
 use lockstep_cluster::BuildVersion;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -31,6 +33,10 @@ const PROBATION_MS: u32 = 2_000;
 const REPORT_DELAY: Duration = Duration::from_secs(3);
 /// The first release whose nodes stop at a back-out record.
 const BACK_OUT_SINCE: [u16; 3] = [0, 4, 0];
+/// The first release that loads a state whose ledger does not add up.
+const LEDGER_FAULTS_SINCE: [u16; 3] = [0, 5, 0];
+/// How long the command waits for a leader that answers it, until its node is prepared.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// A longer preparation causes a warning: the trading pause repeats its work and adds an election, so it may exceed the
 /// default `gateway.grace`.
 const PREPARATION_WARNING: Duration = Duration::from_secs(5);
@@ -39,7 +45,7 @@ const PREPARATION_WARNING: Duration = Duration::from_secs(5);
 pub struct RollbackArguments {
     #[command(flatten)]
     config: ConfigFile,
-    /// The binary of the previous release. Only root and the node's user may be able to change it or its path
+    /// The binary that replaces the running one: the previous release, or one that fixes its matching. Only root and the node's user may be able to change it or its path
     #[arg(value_name = "BINARY")]
     binary: PathBuf,
     /// How long to wait for the same command on the other hosts
@@ -67,9 +73,16 @@ pub fn rollback(arguments: &RollbackArguments) -> Result<(), Fatal> {
     let previous = binary.version().and_then(|printed| releases::of_binary(&printed)).map_err(refused)?;
     let options = client();
     let mut node = NodeConnection::new(&options);
-    let (_lock, status) = upgrade::lock(&arguments.config, &mut node)?;
+    let (_lock, status) = upgrade::lock(&arguments.config, &mut node).map_err(explain_stopped_node)?;
     let allow_downtime = arguments.allow_downtime || status.node == 0;
     let mut peers = Peers::new(arguments.config.admin_socket()?, status.node, &sha256, allow_downtime);
+    check_no_poison(&peers).map_err(refused)?;
+    if status.ledger_fault.is_some() && previous.0 < LEDGER_FAULTS_SINCE {
+        return Err(refused(format!(
+            "the ledger does not, or did not, add up, and release {previous} cannot load such a state. {}",
+            summary::OTHER_WAY
+        )));
+    }
     let mut returned = peers.upgraded().map_err(refused)?;
     if !returned.is_empty() {
         // The log may not yet know that an outvoted node was started with the other release.
@@ -113,6 +126,28 @@ pub fn rollback(arguments: &RollbackArguments) -> Result<(), Fatal> {
     let text = || if outcome.is_ok() { format!("{}\n{ACTIVATE}", summary::restart(&restart)) } else { String::new() };
     print(&options, &serde_json::json!({ "restart": restart }), text)?;
     outcome
+}
+
+fn explain_stopped_node(mut why: Fatal) -> Fatal {
+    if why.code == ExitCode::NotRunning {
+        why.message +=
+            &format!(". A back-out needs every node to run the release that is backed out. {}", summary::OTHER_WAY);
+    }
+    why
+}
+
+/// Fails if this node or the leader applies nothing more, and so could not apply the back-out's record.
+fn check_no_poison(peers: &Peers) -> Result<(), String> {
+    let views = [Command::ShowCluster, Command::ShowLeaderView].into_iter();
+    for member in views.filter_map(|show| peers.ask::<ClusterView>(show).ok()).flat_map(|view| view.members) {
+        if let Some(problem) = member.problems.iter().find(|it| it.starts_with(MemberView::HOLDS_AT_POISON)) {
+            return Err(format!(
+                "node {} {problem}. Skip it as in docs/how-to/poison-record.md, and then repeat this command",
+                member.node
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Fails with every active or scheduled feature that the release `previous` lacks.
@@ -183,6 +218,7 @@ fn await_record(
     prepared: &mut Option<RestartView>,
 ) -> Result<(), Fatal> {
     let mut stage = UpgradeStage::Waiting;
+    let mut answered = Instant::now();
     loop {
         let view = peers.exchange(stage).map_err(refused)?;
         if let Some(prepared) = prepared.as_ref()
@@ -191,9 +227,19 @@ fn await_record(
             return Ok(());
         }
         if view.commands.is_empty() {
+            check_no_poison(peers).map_err(refused)?;
+            if prepared.is_none() && answered.elapsed() >= LEADER_TIMEOUT {
+                let seconds = LEADER_TIMEOUT.as_secs();
+                let why = format!(
+                    "no leader has answered for {seconds} s. The nodes may be crashing. {}",
+                    summary::OTHER_WAY
+                );
+                return Err(refused(why));
+            }
             wait.pause("the leader").map_err(refused)?;
             continue;
         }
+        answered = Instant::now();
         // The first nodes may have stopped at the record since the exchange.
         let members = match check_all_connected(peers) {
             Ok(members) => members,

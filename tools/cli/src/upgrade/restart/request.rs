@@ -257,7 +257,7 @@ impl NodeRestarter {
     /// still takes part.
     fn arm(&self, previous: &Binary, restart: &mut RestartView, timeout: Duration) -> Result<(), String> {
         let (_, status) = self.node_parts.get().ok_or("the node is still starting")?;
-        self.take_snapshot(timeout).map_err(|why| format!("{why}. `lockstep admin restart` needs no snapshot"))?;
+        self.take_snapshot(timeout).map_err(|why| format!("{why}. {}", summary::OTHER_WAY))?;
         let view = back_out::prepare(previous, &self.data, timeout).map_err(|why| why.to_string())?;
         let after = LogIndex(view.checked_index);
         restart.back_out = Some(view);

@@ -3,6 +3,8 @@
 use lockstep_api::admin::protocol::{RestartState, RestartView};
 use lockstep_runtime::notation::escaped;
 
+/// Ends the refusal of a back-out that repeating the command cannot help.
+pub const OTHER_WAY: &str = "See \"If the back-out is refused\" in docs/how-to/wrong-release.md";
 /// The verdict of a probation as the leader.
 pub const PASSED: &str = "the new binary has passed its probation as the leader";
 /// The reason of a restart that is still `starting` when the node starts without its supervisor, in every release.

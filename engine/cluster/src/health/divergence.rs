@@ -96,9 +96,7 @@ impl Comparison {
         let (same, other) = reports.diverged().unwrap_or_default();
         let subject = self.subject;
         match self.verdict {
-            Verdict::Same => {
-                tracing::info!("cluster: the {subject} of all nodes is the same again")
-            }
+            Verdict::Same => tracing::info!("cluster: {}", no_known_difference(subject, reports)),
             Verdict::InMajority => tracing::error!(
                 same,
                 other,
@@ -114,5 +112,33 @@ impl Comparison {
                 tracing::error!(same, other, "cluster: this node's {subject} has diverged from the quorum's; it halts")
             }
         }
+    }
+}
+
+/// Describes [`Verdict::Same`]. That verdict does not imply a new comparison: it also follows when the peer that
+/// differed has disconnected.
+fn no_known_difference(subject: &str, reports: &PeerReports) -> String {
+    let mut text = format!("no connected voter is known to differ in its {subject}");
+    for peer in reports.iter().filter(|peer| peer.diverged_index != 0) {
+        text +=
+            &format!("; node {} differed after batch {}, and has not matched since", peer.node, peer.diverged_index);
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression: when an outvoted node exited, its peers logged that the state of all nodes was the same again.
+    #[test]
+    fn a_disconnect_is_not_logged_as_agreement() {
+        let voters = [NodeId(1), NodeId(2), NodeId(3)];
+        let mut reports = PeerReports::new(voters[0], voters[1..].iter().copied());
+        reports.handle_state(voters[1], StateDigest { index: 40, digest: 1, last_match: 36, first_mismatch: 37 });
+        reports.reset_peer(voters[1]);
+        assert_eq!(reports.verdict(&voters), Verdict::Same);
+        let text = no_known_difference("state", &reports);
+        assert!(text.ends_with("; node 2 differed after batch 37, and has not matched since"), "{text}");
     }
 }

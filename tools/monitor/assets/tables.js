@@ -39,7 +39,10 @@ function memberRow(cluster, member) {
   const role = isLeader ? "leader" : member.standby ? "standby" : isSelf ? cluster.role : peerRole;
   const problems = [...(member.problems ?? [])];
   if (isSelf && member.standby && cluster.promotion?.stale_ms) problems.push("stale information");
-  let health = ["● healthy", "wide good"];
+  if (member.copied) problems.push("state sync");
+  // Peers report their health only to the leader, and only the leader has a time of their last contact.
+  const isHealthKnown = isSelf || member.last_contact_ms != null;
+  let health = isHealthKnown ? ["● healthy", "wide good"] : ["● connected", "wide muted"];
   if (!isSelf && !member.connected) health = [`✕ ${member.error ?? "unreachable"}`, "wide bad"];
   else if (problems.length) health = [`! ${problems.join(", ")}`, "wide warn"];
   return [

@@ -25,7 +25,7 @@ use lockstep_storage::recovery::skip_while_stopped;
 use membership::{Membership, RejoinArguments};
 use serde::Serialize;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 #[derive(Args)]
 pub struct ClusterArguments {
@@ -39,7 +39,7 @@ pub struct ClusterArguments {
 enum Subcommands {
     #[command(flatten)]
     Protocol(ClusterCommand),
-    /// Check that all nodes have the same state and the same bytes for clients
+    /// Check that the connected nodes have this node's state and the same bytes for clients
     Digest,
     /// List the records that only a node's `.cut` files or backup have; with --new, the messages that a forced
     /// promotion lost. Needs no running node
@@ -53,11 +53,7 @@ pub fn cluster(arguments: &ClusterArguments) -> Result<(), Fatal> {
     let connection = &mut NodeConnection::new(options);
     let command = match &arguments.command {
         Subcommands::Protocol(command) => Command::from(command.clone()),
-        Subcommands::Digest => {
-            let view: ClusterView = connection.view(Command::ShowCluster)?;
-            print(options, &view, || table::cluster::digests(&view))?;
-            return table::cluster::check_digests(&view);
-        }
+        Subcommands::Digest => return digest(options, connection),
         Subcommands::Loss(loss) => return journal::cluster_loss(loss, options.json),
         Subcommands::Rejoin(rejoin) => {
             return Membership { options, connection }.rejoin(rejoin);
@@ -84,6 +80,24 @@ pub fn cluster(arguments: &ClusterArguments) -> Result<(), Fatal> {
         Command::PromoteNode(promote) => site::promote(options, connection, promote),
         Command::SkipPoison(poison) => skip(options, connection, poison.sequence),
         command => execute(options, command, connection),
+    }
+}
+
+/// How long `cluster digest` waits for a comparison. A node that has just restarted is compared only after it has
+/// reconnected, and until then an earlier divergence is still reported.
+const COMPARISON_TIMEOUT: Duration = Duration::from_secs(5);
+const COMPARISON_POLL_PERIOD: Duration = Duration::from_millis(100);
+
+fn digest(options: &ClientOptions, connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {
+    let deadline = Instant::now() + COMPARISON_TIMEOUT;
+    loop {
+        let view: ClusterView = connection.view(Command::ShowCluster)?;
+        let outcome = table::cluster::check_digests(&view);
+        if outcome.is_ok() || table::cluster::has_mismatch(&view) || Instant::now() >= deadline {
+            print(options, &view, || table::cluster::digests(&view))?;
+            return outcome;
+        }
+        std::thread::sleep(COMPARISON_POLL_PERIOD);
     }
 }
 

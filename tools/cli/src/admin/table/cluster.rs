@@ -205,7 +205,7 @@ fn row(view: &ClusterView, member: &MemberView) -> Vec<String> {
         number(member.stored),
         number(member.lag_batches),
         round_trip,
-        state(member),
+        state(view, member),
         match member.quorum_survives {
             None => "-".to_owned(),
             Some(true) => "quorum holds".to_owned(),
@@ -223,7 +223,7 @@ fn has_diverged(member: &MemberView) -> bool {
     member.has_problem(MemberView::DIVERGED)
 }
 
-fn state(member: &MemberView) -> String {
+fn state(view: &ClusterView, member: &MemberView) -> String {
     if let Some(copied) = member.copied.filter(|_| member.connected) {
         return format!("state sync: {}", mebibytes(copied));
     }
@@ -231,11 +231,14 @@ fn state(member: &MemberView) -> String {
     if let Some(ms) = member.last_contact_ms.filter(|ms| *ms > SILENCE_MS_MAX) {
         problems.push(format!("silent for {ms} ms"));
     }
+    // Peers report their health only to the leader, and only the leader has a time of their last contact.
+    let is_health_known = member.node == view.node || member.last_contact_ms.is_some();
     match (member.connected, &member.error) {
         (false, Some(why)) => format!("NOT CONNECTED: {why}"),
         (false, None) if has_diverged(member) => "NOT CONNECTED: diverged".to_owned(),
         (false, None) => "NOT CONNECTED".to_owned(),
-        (true, _) if problems.is_empty() => "healthy".to_owned(),
+        (true, _) if problems.is_empty() && is_health_known => "healthy".to_owned(),
+        (true, _) if problems.is_empty() => "connected".to_owned(),
         (true, _) => problems.join(", "),
     }
 }
@@ -245,29 +248,43 @@ pub fn digests(view: &ClusterView) -> String {
     let mut table = Table::new(["node", "of", "batch", "digest", "state"]).align_numbers();
     for member in &view.members {
         for (of, digest) in [("events", &member.digest), ("streams", &member.stream_checksum)] {
-            let unknown = ["-", "-", "unknown"].map(str::to_owned);
-            let cells = digest.as_ref().map_or(unknown, digest_cells);
+            let cells = match digest {
+                Some(digest) => [digest.index.to_string(), digest.digest.clone(), comparison(view, member, digest)],
+                None if has_diverged(member) => ["-", "-", "unknown; the node has DIVERGED"].map(str::to_owned),
+                None => ["-", "-", "unknown"].map(str::to_owned),
+            };
             table.row([member.node.to_string(), of.to_owned()].into_iter().chain(cells));
         }
     }
     table.to_string()
 }
 
-fn digest_cells(digest: &DigestView) -> [String; 3] {
-    let state = match (digest.diverged_index, digest.same_index) {
+fn comparison(view: &ClusterView, member: &MemberView, digest: &DigestView) -> String {
+    match (digest.diverged_index, digest.same_index) {
+        _ if member.node == view.node => "this node".to_owned(),
         (Some(other), _) => format!("DIVERGED at batch {other}"),
         (None, 0) => "not yet compared".to_owned(),
         (None, same) => format!("matches up to batch {same}"),
-    };
-    [digest.index.to_string(), digest.digest.clone(), state]
+    }
 }
 
-/// Fails if a node has diverged.
-pub fn check_digests(view: &ClusterView) -> Result<(), Fatal> {
+/// Whether a peer has reported a different digest or stream checksum on its current connection.
+pub fn has_mismatch(view: &ClusterView) -> bool {
     let members = view.members.iter();
     let mut digests = members.flat_map(|member| member.digest.iter().chain(&member.stream_checksum));
-    if digests.any(|digest| digest.diverged_index.is_some()) {
+    digests.any(|digest| digest.diverged_index.is_some())
+}
+
+/// Fails if a node has diverged, even if it has exited since, or if there are peers and none was compared.
+pub fn check_digests(view: &ClusterView) -> Result<(), Fatal> {
+    if has_mismatch(view) || view.members.iter().any(has_diverged) {
         let what = "cluster: the nodes' states or streams have diverged; see docs/reference/cluster.md";
+        return Err(Fatal::new(ExitCode::CheckFailed, what));
+    }
+    let peers = || view.members.iter().filter(|member| member.node != view.node);
+    let is_compared = |peer: &MemberView| peer.digest.as_ref().is_some_and(|digest| digest.same_index != 0);
+    if peers().next().is_some() && !peers().any(is_compared) {
+        let what = format!("cluster: node {} was not compared with any peer; see `lockstep cluster status`", view.node);
         return Err(Fatal::new(ExitCode::CheckFailed, what));
     }
     Ok(())
@@ -756,6 +773,41 @@ mod tests {
             assert!(!healthy.contains(part), "{part}: {healthy}");
         }
         assert!(check_can_commit(&view, None).is_ok());
+    }
+
+    /// Regression: without the leader's view, a peer was shown as healthy, although only the leader knows its health.
+    #[test]
+    fn a_peer_of_unknown_health_is_only_connected() {
+        let mut view = distant_cluster(4);
+        for member in &mut view.members {
+            member.last_contact_ms = None;
+        }
+        let states = Vec::from_iter(view.members.iter().map(|member| state(&view, member)));
+        assert_eq!(states, ["connected", "connected", "connected", "healthy"]);
+    }
+
+    /// Regression: `cluster digest` passed if no peer was compared, and after a diverged peer had exited.
+    #[test]
+    fn digests_pass_only_after_a_comparison() {
+        let digest =
+            |same_index| Some(DigestView { index: 9, digest: "0a".to_owned(), same_index, diverged_index: None });
+        let mut view = distant_cluster(1);
+        view.members[0].digest = digest(9);
+        view.members[1].digest = digest(0);
+        let text = digests(&view);
+        assert!(text.contains("this node") && !text.contains("matches"), "{text}");
+        assert!(check_digests(&view).unwrap_err().message.contains("not compared with any peer"));
+
+        view.members[1].digest = digest(9);
+        assert!(check_digests(&view).is_ok());
+
+        view.members[2].connected = false;
+        view.members[2].problems = vec![MemberView::DIVERGED.to_owned()];
+        assert!(digests(&view).contains("DIVERGED"));
+        assert!(check_digests(&view).unwrap_err().message.contains("have diverged"));
+
+        view.members.truncate(1);
+        assert!(check_digests(&view).is_ok(), "the only node has no peer to differ from");
     }
 
     /// Regression: a standby that was 5 s behind on a congested line reported that nothing would be lost.

@@ -10,8 +10,8 @@ pub mod site;
 use crate::upgrade::restart::summary;
 use lockstep_api::admin::protocol::{
     BookView, CapacityView, CommandResult, CounterView, DayView, FeedState, FeedView, FirmView, InstrumentView,
-    LedgerFault, LevelView, ObstructedView, OrderView, RecordOutcome, Reply, RestartState, RestartView, SessionView,
-    StatusView, TradeView, TransferView,
+    LedgerFault, LevelView, NodeRole, ObstructedView, OrderView, RecordOutcome, Reply, RestartState, RestartView,
+    SessionView, StatusView, TradeView, TransferView,
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::Table;
@@ -147,7 +147,7 @@ fn status(s: &StatusView) -> String {
         ("disk", disk_line(s)),
         ("backup", s.backup.map_or("not reported by this release".to_owned(), cluster::backup)),
         ("grace", detail::period(s.grace_ns)),
-        ("clock", clock_line(s.clock_ahead_ns)),
+        ("clock", clock_line(s)),
         ("without effect", format!("{} stale, {} refused, {} silent", s.stale, s.refused, s.silent)),
         ("log lines lost", s.log_lines_lost.to_string()),
     ])
@@ -184,9 +184,10 @@ fn feed_line(feed: &FeedView) -> String {
     )
 }
 
-fn clock_line(ahead_ns: u64) -> String {
-    match ahead_ns / 1_000_000 {
-        0 => "agrees with venue time".to_owned(),
+fn clock_line(s: &StatusView) -> String {
+    match s.clock_ahead_ns / 1_000_000 {
+        _ if s.role != NodeRole::Leader => "not measured: this node does not lead".to_owned(),
+        0 => "not behind venue time".to_owned(),
         ms => format!(
             "{} behind venue time, which runs slower until the clock has caught up",
             notation::duration(ms * 1_000_000)

@@ -1,10 +1,12 @@
 //! `cluster loss` lists the records that only a node's `.cut` files or its backup have.
 
 use crate::common::{USERS, activate, command, define_broker, define_firm, enter, login, risk_bounds, small_venue};
-use crate::support::fixture::{BatchLocation, ClosedJournal, copy, killed, run_tool};
+use crate::support::fixture::{BatchLocation, ClosedJournal, copy, killed, patch, run_tool};
 use crate::support::trades::{break_trade, journal};
+use lockstep_journal::BATCH_HEADER_LENGTH;
 use lockstep_journal::archive::{Archive, ContinuousBackup, set_archive_location};
 use lockstep_journal::directory::{HardState, HardStateFile};
+use lockstep_journal::segment::segment_name;
 use lockstep_journal::storage::DirectStorage;
 use lockstep_record::PartTag;
 use serde_json::Value;
@@ -168,4 +170,18 @@ fn lists_the_records_of_a_backup_that_the_log_lacks() {
     assert_eq!(sequences(&loss(&fixture, &[moved.to_str().unwrap(), "--new", "{dir}"]).0), removed);
     let absent = run_tool(fixture.directory.path(), &["cluster", "loss", "{dir}"]);
     assert!(absent.code != 0 && absent.err.contains("is its disk mounted"), "{}", absent.err);
+}
+
+/// Regression: a damaged batch of the backup was ignored, and the command reported that the log lacked no record.
+#[test]
+fn a_damaged_batch_of_a_backup_is_listed() {
+    let fixture = copy(&killed());
+    let last = *fixture.batches().last().unwrap();
+    let backup = back_up(&fixture);
+    remove(&fixture, &[last]);
+    let open = backup.join(format!("{}.open", segment_name(last.segment)));
+    let body_end = last.offset as usize + BATCH_HEADER_LENGTH + last.header.body_length as usize;
+    patch(&open, |bytes| bytes[body_end - 1] ^= 1);
+    let text = run_tool(fixture.directory.path(), &["cluster", "loss", "{dir}"]).out;
+    assert!(text.contains("The log lacks") && !text.contains("no record that the log lacks"), "{text}");
 }

@@ -22,7 +22,7 @@ use crate::replay::extent::Extent;
 use crate::replay::{LogSink, replay};
 use crate::scales::scale_of_record;
 use clap::Args;
-use lockstep_command::output::counted;
+use lockstep_command::output::{counted, print_error};
 use lockstep_core::StateMachine;
 use lockstep_feed::order_tracker::OrderTracker;
 use lockstep_journal::{BatchHeader, BatchView};
@@ -110,6 +110,7 @@ pub fn run(arguments: &LossArguments, json: bool, out: &mut impl Write) -> Resul
     // Even if the replay ended at damage, these are lost.
     print_lists(&lists, out)?;
     replayed.result(&extent)?;
+    replayed.warn_of_torn_tail();
     if after > replayed.machine.last_sequence().0 {
         let message = format!(
             "the old journal ends with record {}, before record {after}: use the journal of the old site's last leader",
@@ -173,12 +174,13 @@ fn print_totals(
     match counts.messages {
         0 if counts.commands == 0 => writeln!(
             out,
-            "Nothing is lost: no message was sent to {recipient} after record {after}, the last common record."
+            "This journal has no message to {recipient} after record {after}, and ends with record {last}. If it is \
+             not that of the old site's last leader, check that one too."
         )?,
         messages => writeln!(
             out,
-            "{messages} messages to {} sessions are lost: {} accepted orders, {} executions. The last common record is {after}; the old \
-             log ends with {last}.",
+            "{messages} messages to {} sessions are lost: {} accepted orders, {} executions. They follow record \
+             {after}; the old log ends with {last}.",
             counts.sessions.len(),
             counts.accepted,
             counts.executed
@@ -222,6 +224,7 @@ fn last_common_record(old: &OpenedJournal, new: &OpenedJournal) -> Result<u64, F
         return Err(Failure::new(ExitCode::Incomplete, message));
     }
     let mut timeline_id = None;
+    let mut term = None;
     loop {
         let common = left.tail().next_sequence - 1;
         let a = left.next_batch()?;
@@ -232,6 +235,7 @@ fn last_common_record(old: &OpenedJournal, new: &OpenedJournal) -> Result<u64, F
             && a.header.header_checksum == b.header.header_checksum
         {
             timeline_id = Some(a.header.timeline_id);
+            term = Some(a.header.term);
             continue;
         }
         // The surviving site started a new timeline here, or later if its log was longer than this
@@ -246,7 +250,15 @@ fn last_common_record(old: &OpenedJournal, new: &OpenedJournal) -> Result<u64, F
             }
             Ok(false)
         };
+        // Another batch of the same term comes from the same leader, so the old site has written it.
+        let is_old_short = a.is_none() && b.as_ref().is_some_and(|b| Some(b.header.term) == term);
         if begins(b, &mut right)? {
+            if is_old_short {
+                print_error(format_args!(
+                    "the old journal ends with record {common}, but the old site's leader wrote more: this result may \
+                     be incomplete. Use the journal of the old site's last leader"
+                ));
+            }
             return Ok(common);
         }
         let message = match begins(a, &mut left)? {

@@ -59,12 +59,12 @@ fn the_orders_of_the_standby_that_was_promoted_later_are_listed() {
     assert_eq!(listed.matches(" accepted: buy 100 AAPL at 1.00, order reference ").count(), 5, "{listed}");
     let of_firm = |code| succeed(loss(&old.data()).arg("--new").arg(new.data()).args(["--firm", code]));
     assert!(of_firm("demo").contains(total));
-    assert!(of_firm("BETA").starts_with("Nothing is lost: no message was sent to this firm"));
+    assert!(of_firm("BETA").starts_with("This journal has no message to this firm"));
     wait_until("the other one to serve", || status(new).serving);
     // The nodes of the lost site had nothing that was not on the standbys.
     let untouched = &cluster.nodes[0].directory;
     let listed = succeed(loss(&untouched.data()).arg("--new").arg(new.data()));
-    assert!(listed.contains("Nothing is lost"), "{listed}");
+    assert!(listed.contains("This journal has no message to a client"), "{listed}");
 }
 
 /// Regression: two nodes of site A failed first. The leader wrote one more order, which only the standby

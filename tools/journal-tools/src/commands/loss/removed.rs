@@ -102,9 +102,11 @@ fn missing_in_backup(path: &Path, log: &OpenedJournal) -> Result<Vec<Batch>, Fai
     missing_in_archive(path, log)
 }
 
-/// The number of records at the end of the archive in `path` that `log` does not have.
+/// The number of intact records at the end of the archive in `path` that `log` does not have.
 pub fn count_missing_records(path: &Path, log: &OpenedJournal) -> Result<u64, Failure> {
-    let headers = missing_in_archive(path, log)?.into_iter().filter_map(|batch| batch.header);
+    // A restore cannot copy a damaged batch.
+    let intact = missing_in_archive(path, log)?.into_iter().filter(|batch| batch.is_intact);
+    let headers = intact.filter_map(|batch| batch.header);
     Ok(headers.map(|header| u64::from(header.record_count)).sum())
 }
 
@@ -120,9 +122,10 @@ fn missing_in_archive(path: &Path, log: &OpenedJournal) -> Result<Vec<Batch>, Fa
     let begun = names.iter().filter_map(|name| segment_number(name.strip_suffix(OPEN_SUFFIX)?));
     let mut missing = Vec::new();
     for number in BTreeSet::from_iter(finished.chain(begun)).into_iter().rev() {
-        let bytes = match (archive.entry(ArchiveKind::Segment, number), open(number)) {
-            (None, Some(name)) => storage.map(name).map_err(unreadable(path))?,
-            _ => archive.content(ArchiveKind::Segment, number).map_err(unreadable(path))?,
+        let open_name = open(number).filter(|_| archive.entry(ArchiveKind::Segment, number).is_none());
+        let bytes = match open_name {
+            Some(name) => storage.map(name).map_err(unreadable(path))?,
+            None => archive.content(ArchiveKind::Segment, number).map_err(unreadable(path))?,
         };
         let bytes = bytes.get(BLOCK_LENGTH as usize..).unwrap_or_default();
         let first = BatchHeader::decode(bytes).ok();
@@ -130,8 +133,13 @@ fn missing_in_archive(path: &Path, log: &OpenedJournal) -> Result<Vec<Batch>, Fa
             return Err(Failure::new(ExitCode::CheckFailed, format!("{} belongs to another cluster", path.display())));
         }
         let mut batches = scan(bytes, &mut Log::new(log));
-        // The node may be appending to the segment, so a torn batch is no sign of loss.
-        batches.retain(|batch| batch.is_intact);
+        if open_name.is_none() {
+            // A finished segment matches its checksum in the manifest, so bytes outside its batches are not damage.
+            batches.retain(|batch| batch.header.is_some());
+        } else if log.is_live() {
+            // The node may be appending to the segment, so a torn last batch is no sign of loss.
+            batches.pop_if(|batch| !batch.is_intact);
+        }
         missing.splice(..0, batches);
         if first.is_some_and(|first| Log::new(log).has(&first)) {
             break;

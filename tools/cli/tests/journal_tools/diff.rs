@@ -77,6 +77,17 @@ fn a_changed_header_field_is_named() {
     assert_eq!(found["outcome"], "damaged");
 }
 
+/// Regression: two journals that broke at the same batch had no difference, although the rest was not compared.
+#[test]
+fn a_break_in_both_journals_is_not_their_end() {
+    // The changed batch breaks the hash chain.
+    let (_fixture, broken, at) = changed(|header, _| header.digest ^= 1);
+    let output = broken.run(&["diff", "{dir}", "{dir}"]);
+    let expected = format!("compared only up to batch {},", at.header.index);
+    assert!(output.code != 0 && output.err.contains(&expected), "{}{}", output.out, output.err);
+    assert!(!output.out.contains("none"), "{}", output.out);
+}
+
 #[test]
 fn a_longer_journal_is_reported() {
     let shorter = killed();

@@ -6,6 +6,16 @@ use lockstep_record::event::NullSink;
 use serde_json::Value;
 use std::fs;
 
+/// Regression: an empty file of anchors passed, with the same output as a comparison.
+#[test]
+fn an_empty_anchors_file_is_refused() {
+    let fixture = stopped();
+    let anchors = fixture.directory.path().join("anchors");
+    fs::write(&anchors, "\n").unwrap();
+    let output = fixture.run(&["verify", "{dir}", "--anchors", anchors.to_str().unwrap()]);
+    assert!(output.code == 10 && output.err.contains("no `last seal` line"), "{}: {}", output.code, output.err);
+}
+
 #[test]
 fn a_whole_journal_is_clean_and_not_touched() {
     let fixture = stopped();

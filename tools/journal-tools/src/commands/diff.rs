@@ -8,7 +8,7 @@ use crate::read::journal_dir::{self, ArchiveArguments, OpenedJournal};
 use crate::read::log_end::{self, Outcome};
 use crate::read::progress::Progress;
 use clap::Args;
-use lockstep_journal::{BATCH_HEADER_LENGTH, BLOCK_LENGTH, BatchHeader, BatchView};
+use lockstep_journal::{BATCH_HEADER_LENGTH, BLOCK_LENGTH, BatchHeader, BatchView, LogTail};
 use lockstep_record::{PartTag, Record};
 use lockstep_runtime::fatal::ExitCode;
 use lockstep_runtime::notation::utc::Utc;
@@ -160,7 +160,11 @@ fn compare(a: &OpenedJournal, b: &OpenedJournal, applied: bool) -> Result<Compar
         let in_a = left.next_batch()?;
         let in_b = right.next_batch()?;
         compared.difference = match (&in_a, &in_b) {
-            (None, None) => break,
+            (None, None) => {
+                check_is_end(a, &end_a)?;
+                check_is_end(b, &end_b)?;
+                break;
+            }
             (Some(batch), None) => Some(Difference::Ends {
                 which: 'B',
                 how: log_end::classify_end(b, &end_b)?.outcome,
@@ -186,6 +190,27 @@ fn compare(a: &OpenedJournal, b: &OpenedJournal, applied: bool) -> Result<Compar
         }
     }
     Ok(compared)
+}
+
+/// Fails if the log breaks at `tail`. Both logs can break at the same batch, for example if one is a copy of the other.
+fn check_is_end(opened: &OpenedJournal, tail: &LogTail) -> Result<(), Failure> {
+    let end = log_end::classify_end(opened, tail)?;
+    let code = match end.outcome {
+        Outcome::NewerFormat => ExitCode::NewerFormat,
+        Outcome::Damaged => ExitCode::JournalDamaged,
+        // A running node may have appended batches meanwhile.
+        Outcome::Live => return Ok(()),
+        // Recovery begins at the newest snapshot, so it does not fail for a break before that.
+        _ if end.tail.index > tail.index => ExitCode::JournalDamaged,
+        _ => return Ok(()),
+    };
+    let message = format!(
+        "the journals were compared only up to batch {}, because {} cannot be read further; `lockstep journal verify` \
+         shows why",
+        tail.index,
+        opened.directory.display()
+    );
+    Err(Failure::new(code, message))
 }
 
 fn location(batch: &BatchView<'_>, a: Option<Location>, b: Option<Location>) -> Divergence {

@@ -423,7 +423,7 @@ impl<'a, W: Write> Inspection<'a, W> {
 
 impl<W: Write> Visitor for Inspection<'_, W> {
     fn segment(&mut self, file: &SegmentFile) -> Result<(), Failure> {
-        self.segments.push(SegmentRow::new(file));
+        self.segments.push(SegmentRow::new(file, &self.opened.meta));
         Ok(())
     }
 

@@ -150,6 +150,9 @@ fn read_key(path: &Path) -> Result<SealKey, Failure> {
 fn read_anchors(path: &Path) -> Result<Vec<(SealKind, u64, Hash)>, Failure> {
     let wrong = |message: String| Failure::new(ExitCode::Configuration, format!("{}: {message}", path.display()));
     let text = fs::read_to_string(path).map_err(|error| wrong(error.to_string()))?;
+    if text.trim().is_empty() {
+        return Err(wrong(format!("the file has no `{LAST_SEAL}` line, so there is nothing to compare")));
+    }
     let lines = text.lines().filter(|line| !line.trim().is_empty());
     lines
         .map(|line| {

@@ -2,7 +2,8 @@
 
 use super::walk::SegmentFile;
 use lockstep_journal::BatchHeader;
-use lockstep_journal::segment::segment_name;
+use lockstep_journal::directory::JournalMeta;
+use lockstep_journal::segment::{SegmentHeader, segment_name};
 use lockstep_runtime::notation::Table;
 use lockstep_runtime::notation::utc::Utc;
 use serde_json::{Value, json};
@@ -10,6 +11,8 @@ use serde_json::{Value, json};
 /// One segment's row.
 pub struct SegmentRow {
     file: SegmentFile,
+    /// The header that this journal writes for the segment.
+    expected: SegmentHeader,
     first: Option<BatchHeader>,
     last: Option<BatchHeader>,
     batches: u64,
@@ -19,8 +22,9 @@ pub struct SegmentRow {
 }
 
 impl SegmentRow {
-    pub fn new(file: &SegmentFile) -> Self {
-        Self { file: *file, first: None, last: None, batches: 0, records: 0, used: 0 }
+    pub fn new(file: &SegmentFile, meta: &JournalMeta) -> Self {
+        let expected = SegmentHeader::new(meta, file.number);
+        Self { file: *file, expected, first: None, last: None, batches: 0, records: 0, used: 0 }
     }
 
     pub fn add(&mut self, header: &BatchHeader) {
@@ -35,8 +39,10 @@ impl SegmentRow {
     }
 
     fn header_state(&self) -> String {
+        let identity = |it: SegmentHeader| (it.cluster_id, it.journal_id, it.number, it.data_length);
         match self.file.header {
-            Ok(_) => "ok".to_owned(),
+            Ok(header) if identity(header) == identity(self.expected) => "ok".to_owned(),
+            Ok(header) => format!("belongs to segment {} of journal {}", header.number, header.journal_id),
             Err(error) => error.to_string(),
         }
     }

@@ -67,7 +67,7 @@ impl Report<'_> {
         ]);
         writeln!(out, "{summary}")?;
         if findings.differences.is_empty() {
-            writeln!(out, "No difference: every order got the same responses.")?;
+            writeln!(out, "No difference: every order got the same accepts, rejects, fills and cancels.")?;
         } else {
             writeln!(out, "{}", self.totals())?;
             writeln!(

@@ -26,6 +26,9 @@ fn governor(host: &Host, plan: &Plan) -> Finding {
         return Finding::unknown(NAME, "cpufreq is not available (usual in virtual machines)");
     }
     match known.iter().find(|(_, g)| g != "performance") {
+        None if known.len() < cores.len() => {
+            Finding::unknown(NAME, format!("only {} of {} cores report their governor", known.len(), cores.len()))
+        }
         None => Finding::pass(NAME, "performance"),
         Some((core, governor)) => Finding::warn(
             NAME,
@@ -39,6 +42,7 @@ fn sleep_states(host: &Host, plan: &Plan) -> Finding {
     const NAME: &str = "C-states";
     let cores = cores(host, plan);
     let mut seen = false;
+    let mut unreadable = None;
     for core in &cores {
         let directory = format!("{CPU}/cpu{core}/cpuidle");
         for state in host.names(&directory) {
@@ -47,6 +51,9 @@ fn sleep_states(host: &Host, plan: &Plan) -> Finding {
                 continue;
             };
             seen = true;
+            if latency_us > WAKE_UP_US_MAX && read("disable").is_none() {
+                unreadable = Some(format!("{directory}/{state}/disable"));
+            }
             if latency_us > WAKE_UP_US_MAX && read("disable") == Some(0) {
                 return Finding::warn(
                     NAME,
@@ -58,7 +65,9 @@ fn sleep_states(host: &Host, plan: &Plan) -> Finding {
             }
         }
     }
-    if seen {
+    if let Some(file) = unreadable {
+        Finding::unknown(NAME, format!("cannot read {file}"))
+    } else if seen {
         Finding::pass(NAME, format!("no enabled state has an exit latency above {WAKE_UP_US_MAX} µs"))
     } else {
         Finding::unknown(NAME, "cpuidle is not available")

@@ -84,7 +84,8 @@ fn virtualization(host: &Host) -> Finding {
     let Some(info) = host.text("/proc/cpuinfo") else {
         return Finding::unknown("virtualization", "no /proc/cpuinfo");
     };
-    let flags = info.lines().find(|l| l.starts_with("flags") || l.starts_with("Features"));
+    // Only x86 has the flag. The `Features` of an ARM processor are the same in a virtual machine.
+    let flags = info.lines().find(|l| l.starts_with("flags"));
     match flags {
         Some(flags) if flags.split_whitespace().any(|f| f == "hypervisor") => Finding::warn(
             "virtualization",
@@ -92,7 +93,7 @@ fn virtualization(host: &Host) -> Finding {
             "run on bare metal, or pin the vCPUs to dedicated cores; `lockstep bench jitter` measures the stalls",
         ),
         Some(_) => Finding::pass("virtualization", "no hypervisor detected"),
-        None => Finding::unknown("virtualization", "no CPU flags in /proc/cpuinfo"),
+        None => Finding::unknown("virtualization", "no x86 CPU flags in /proc/cpuinfo"),
     }
 }
 
@@ -199,9 +200,11 @@ mod tests {
 
     #[test]
     fn matches_hypervisor_flag_as_whole_word() {
-        for (flags, status) in
-            [("flags : fpu hypervisor sse", Status::Warn), ("flags : fpu nohypervisors", Status::Pass)]
-        {
+        for (flags, status) in [
+            ("flags : fpu hypervisor sse", Status::Warn),
+            ("flags : fpu nohypervisors", Status::Pass),
+            ("Features : fp asimd", Status::Unknown),
+        ] {
             let (_directory, host) = fake(&[("/proc/cpuinfo", flags)]);
             assert_eq!(virtualization(&host).status, status);
         }

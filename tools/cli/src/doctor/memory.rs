@@ -127,9 +127,6 @@ fn page_scanners(host: &Host) -> Finding {
         );
     }
     let processes = host.processes();
-    if processes.is_empty() {
-        return Finding::unknown(NAME, "cannot list processes");
-    }
     for (thread, remedy) in [
         ("kdamond", "echo N > /sys/module/damon_reclaim/parameters/enabled (and other users of DAMON)"),
         ("ksmd", "echo 0 > /sys/kernel/mm/ksm/run"),
@@ -140,6 +137,9 @@ fn page_scanners(host: &Host) -> Finding {
             let message = format!("{found} is running: it occupies a core while it scans page tables");
             return Finding::warn(NAME, message, remedy);
         }
+    }
+    if !host.shows_all_processes() {
+        return Finding::unknown(NAME, "cannot list the host's processes");
     }
     Finding::pass(NAME, "no DAMON, no KSM, no NUMA balancing")
 }

@@ -145,8 +145,8 @@ fn offloads(name: &str, settings: &NicSettings) -> Finding {
             "generic receive offload merges frames: good for throughput, but it slightly delays single orders",
             format!("ethtool -K {name} gro off"),
         ),
-        (None, None) => Finding::unknown(title, "not reported by the driver"),
-        _ => Finding::pass(title, "off"),
+        (Some(false), Some(false)) => Finding::pass(title, "off"),
+        (None, _) | (_, None) => Finding::unknown(title, "not reported by the driver"),
     }
 }
 

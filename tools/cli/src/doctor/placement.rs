@@ -216,15 +216,20 @@ impl Placement<'_> {
             warn(&shared, "are kernel-managed and target pinned cores", self.boot_remedy())
         } else if !remote.is_empty() {
             warn(&Vec::from_iter(&remote), "are the NIC's and target another NUMA node", commands)
+        } else if let Some(irq) = all.iter().find(|irq| self.affinity(irq).is_none()) {
+            Finding::unknown(NAME, format!("cannot read the affinity of IRQ {irq}"))
         } else {
             Finding::pass(NAME, format!("none of {} IRQs disturbs a pinned core", all.len()))
         }
     }
 
     fn targets(&self, irq: &str) -> Cores {
+        self.affinity(irq).unwrap_or_default()
+    }
+
+    fn affinity(&self, irq: &str) -> Option<Cores> {
         let read = |file: &str| read_cores(self.host, &format!("/proc/irq/{irq}/{file}"));
-        let cores = read("effective_affinity_list").or_else(|| read("smp_affinity_list"));
-        cores.unwrap_or_default()
+        read("effective_affinity_list").or_else(|| read("smp_affinity_list"))
     }
 
     fn is_managed(&self, irq: &str) -> bool {
@@ -259,13 +264,12 @@ impl Placement<'_> {
 
 fn irqbalance(host: &Host) -> Finding {
     const NAME: &str = "irqbalance";
-    let processes = host.processes();
-    if processes.is_empty() {
-        Finding::unknown(NAME, "cannot list processes")
-    } else if processes.iter().any(|it| it == NAME) {
+    if host.processes().iter().any(|it| it == NAME) {
         Finding::warn(NAME, "running: it overwrites IRQ affinities", IRQBALANCE_COMMAND)
-    } else {
+    } else if host.shows_all_processes() {
         Finding::pass(NAME, "not running")
+    } else {
+        Finding::unknown(NAME, "cannot list the host's processes")
     }
 }
 
@@ -342,6 +346,13 @@ mod tests {
             assert_reports(&fixture, &text, status, part);
         }
         assert_reports(&flat(2), VENUE, Warn, "no thread is pinned");
+    }
+
+    /// Regression: in a container, `doctor` saw only its own process, and reported that irqbalance was not running.
+    #[test]
+    fn hidden_processes_are_unknown() {
+        let (_directory, host) = crate::tuning::host::fake(&[("/proc/1/comm", "lockstep")]);
+        assert_eq!(irqbalance(&host).status, Status::Unknown);
     }
 
     #[test]

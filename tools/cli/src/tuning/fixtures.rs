@@ -77,6 +77,7 @@ impl Fixture {
         fixture.write(&format!("{CPU}/isolated"), "");
         fixture.write(&format!("{CPU}/nohz_full"), "");
         fixture.write("/proc/1/comm", "systemd");
+        fixture.write("/proc/2/comm", "kthreadd");
         fixture.write("/proc/700/comm", "irqbalance");
         fixture.write("/proc/irq/default_smp_affinity", "ffffffff");
         fixture.write("/proc/irq/9/smp_affinity_list", &all);

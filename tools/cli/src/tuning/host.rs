@@ -86,6 +86,12 @@ impl Host {
             .filter_map(|pid| self.text(&format!("/proc/{pid}/comm")))
             .collect()
     }
+
+    /// Whether [`Self::processes`] lists those of the whole host. A container or `hidepid` hides the kernel's threads
+    /// along with the other processes.
+    pub fn shows_all_processes(&self) -> bool {
+        self.text("/proc/2/comm").is_some_and(|name| name == "kthreadd")
+    }
 }
 
 /// The value in brackets in files like `always [madvise] never`.

@@ -149,6 +149,10 @@ impl Report for JitterReport {
     fn setting(&self) -> Option<&Setting> {
         Some(&self.setting)
     }
+
+    fn is_judged(&self) -> bool {
+        false
+    }
 }
 
 impl fmt::Display for JitterReport {

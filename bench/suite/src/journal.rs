@@ -449,6 +449,10 @@ impl Report for JournalReport {
     fn setting(&self) -> Option<&Setting> {
         Some(&self.setting)
     }
+
+    fn is_judged(&self) -> bool {
+        false
+    }
 }
 
 impl fmt::Display for JournalReport {

@@ -31,6 +31,11 @@ pub trait Report: Serialize + Display {
         Vec::new()
     }
 
+    /// False for a bench that has neither targets nor conditions of validity, so that its verdict says nothing.
+    fn is_judged(&self) -> bool {
+        true
+    }
+
     /// An invalid run is invalid regardless of its targets.
     fn verdict(&self) -> Verdict {
         if !self.invalid_reasons().is_empty() {
@@ -132,6 +137,8 @@ pub struct Document<'a, R> {
 struct Envelope<'a> {
     bench: &'a str,
     verdict: Verdict,
+    #[serde(skip)]
+    is_judged: bool,
     invalid_reasons: Vec<String>,
     targets: Vec<Target>,
 }
@@ -141,7 +148,8 @@ impl<'a, R: Report> Document<'a, R> {
         let verdict = report.verdict();
         let invalid_reasons = report.invalid_reasons();
         let targets = report.targets();
-        Self { envelope: Envelope { bench, verdict, invalid_reasons, targets }, report }
+        let is_judged = report.is_judged();
+        Self { envelope: Envelope { bench, verdict, is_judged, invalid_reasons, targets }, report }
     }
 }
 
@@ -169,6 +177,7 @@ impl Envelope<'_> {
             writeln!(f, "{table}")?;
         }
         match self.verdict {
+            Verdict::Ok if !self.is_judged => writeln!(f, "verdict: none; this bench only measures"),
             Verdict::Ok => writeln!(f, "verdict: ok"),
             Verdict::TargetMissed => writeln!(f, "verdict: valid, but a target of the project was missed"),
             Verdict::Invalid => {

@@ -312,7 +312,7 @@ metrics! {
     SnapshotTimeMs = 263, "snapshot_timestamp_seconds", OPTIONAL.milliseconds(), "Unix time at which the newest snapshot was written; once there is one";
     SnapshotFailures = 57, "snapshot_failures_total", COUNTER, "Failed snapshots";
     LedgerScanFailed = 571, "ledger_scan_failed", GAUGE, "1 if the scan of all balances and holds has kept this node from writing its last snapshot";
-    ScrubPasses = 58, "scrub_passes_total", COUNTER, "Scrub passes in which the engine's memory matched the log";
+    ScrubPasses = 58, "scrub_passes_total", COUNTER, "Scrub passes over the engine's memory; a pass may skip pages";
     BackupSequence = 59, "backup_sequence", OPTIONAL, "Sequence number of the last record in the continuous backup; if one is configured";
     DiskFreeBytes = 80, "disk_free_bytes", OPTIONAL, "Free space on the fuller of the journal and stream file systems";
     DiskSizeBytes = 264, "disk_size_bytes", OPTIONAL, "Size of the file system of disk_free_bytes";
@@ -322,7 +322,7 @@ metrics! {
     DamagedFiles = 120, "damaged_files", GAUGE, "Segments, snapshots and stream files that are known to be damaged or missing";
     RepairedFiles = 121, "repaired_files_total", COUNTER, "Files that were restored from a peer, the archive or the log";
     DiskScrubBytes = 122, "disk_scrub_read_bytes_total", COUNTER, "Bytes that the scrub and repairs have read";
-    DiskScrubPasses = 123, "disk_scrub_passes_total", COUNTER, "Completed scrubs of all files";
+    DiskScrubPasses = 123, "disk_scrub_passes_total", COUNTER, "Completed scrubs, even if a file could not be read";
     // Market data and drop copy
     FeedEnabled = 270, "feed_enabled", GAUGE, "1 if the node has a [feed] section";
     FeedLag = 271, "feed_lag_batches", OPTIONAL, "Batches that the engine has applied and the publisher has not; if the feed is enabled";

@@ -6,7 +6,7 @@
 
 use super::latency::{self, Cores};
 use super::output::{log_line, print_line, print_table};
-use super::{BUILD_NOTE, DemoError, SEED, SESSIONS, TIMEOUT, Verified, log_changes, single_node, stop};
+use super::{BUILD_NOTE, DemoError, SEED, SESSIONS, TIMEOUT, log_changes, single_node, stop, verify_streams};
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{BypassStatus, Command, SetBypass};
 use lockstep_bench::load::report::LoadReport;
@@ -63,7 +63,7 @@ pub fn run(binary: &Path, path: &Path, load: Duration) -> Result<(), DemoError> 
     demo.compare(load / (2 * ROUNDS))?;
     demo.trade_with_losses(load)?;
     stop(&mut demo.venue.nodes[0])?;
-    print_line("\nResult: passed. Every response arrived exactly once and in order.");
+    print_line("\nResult: passed. In step 2, every response arrived exactly once and in order.");
     Ok(())
 }
 
@@ -136,11 +136,12 @@ impl Demo {
             flow.trade(load, RATE_PER_S, &mut |_| !signals::stop_requested()).map_err(DemoError::of_clients)?;
             flow.drain(TIMEOUT).map_err(DemoError::of_clients)?;
             drop(loss);
-            let acknowledgements = flow.totals().acknowledgements;
-            flow.reread_streams(address, TIMEOUT).map_err(DemoError::of_clients)?;
-            let trades = flow.check_trades().map_err(DemoError::of_clients)?;
+            if signals::stop_requested() {
+                return Err(DemoError::Interrupted);
+            }
+            let verified = verify_streams(&mut flow, address)?;
             flow.log_out(TIMEOUT).map_err(DemoError::of_clients)?;
-            Ok(Verified { acknowledgements, trades })
+            Ok(verified)
         };
         let verified = self.wire.as_client(trade).map_err(DemoError::Wire)??;
         if signals::stop_requested() {
@@ -154,6 +155,7 @@ impl Demo {
             after.fallbacks_failed - before.fallbacks_failed,
             after.takeovers - before.takeovers
         ));
+        print_line(&format!("   {} packets bypassed the kernel.", after.packets_sent - before.packets_sent));
         verified.print();
         Ok(())
     }

@@ -187,8 +187,9 @@ fn check_restart(node: &mut NodeConnection<'_>, request: RestartNode, peers: &mu
     let (restart, outcome) = restart::execute(node, request, &mut || drop(peers.report(UpgradeStage::Checking)))?;
     node.disconnect();
     match outcome {
+        // The node repeats its checks when it has its turn. The reason is kept, because a dry run ends before that.
         Err(_) if restart.reason.as_deref().is_some_and(is_busy) => {
-            Ok(RestartView { state: RestartState::Checked, reason: None, ..restart })
+            Ok(RestartView { state: RestartState::Checked, ..restart })
         }
         outcome => outcome.map(|()| restart),
     }

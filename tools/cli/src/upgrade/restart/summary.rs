@@ -36,6 +36,9 @@ pub fn restart(restart: &RestartView) -> String {
         RestartState::RollingBack => {
             format!("{binary} failed to start: {reason}; starting {previous} again")
         }
+        RestartState::Checked if restart.reason.is_some() => {
+            format!("nothing was changed; the node cannot complete its checks of {binary} yet: {reason}")
+        }
         RestartState::Checked => {
             format!("the node could restart with {binary}, {new}; nothing was changed")
         }

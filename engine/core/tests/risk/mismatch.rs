@@ -8,6 +8,7 @@ use crate::common::*;
 use lockstep_core::image::Section;
 use lockstep_core::inspect::TradingState;
 use lockstep_core::{Capacity, StateMachine};
+use lockstep_record::batch::BatchKind;
 use lockstep_record::command::SetFeatureOperators;
 use lockstep_record::event::{Control, Refusal};
 use lockstep_record::{Amount, Direction, FirmId, InstrumentId, PartTag, TransferTerms};
@@ -52,11 +53,24 @@ fn sum_and_supply(driver: &Driver) -> [Amount; 2] {
     [counted.sum, counted.supply]
 }
 
+/// Like [`Driver::send`], which would fail because the balances do not add up.
+fn send(driver: &mut Driver, commands: &[Command]) -> Vec<Output> {
+    let mut records = Records::default();
+    commands.iter().for_each(|command| command.write(&mut records));
+    let outputs = driver.try_apply(BatchKind::Commands, &records).unwrap();
+    driver.machine.check_invariants_except_sums().unwrap();
+    outputs
+}
+
 #[track_caller]
 fn check(driver: &mut Driver, cases: &[(Command, Option<Refusal>)]) {
     for (command, outcome) in cases {
-        assert_eq!(refusal(driver, command.clone()), *outcome, "{command:?}");
-        driver.machine.check_invariants_except_sums().unwrap();
+        let outputs = send(driver, &[command.clone().option(PartTag::OPERATOR_REQUEST, 1u64.to_le_bytes())]);
+        let result = outputs.iter().find_map(|output| match output {
+            Output::Control(Control::OperatorResult { refusal, .. }) => Some(*refusal),
+            _ => None,
+        });
+        assert_eq!(result, Some(*outcome), "{command:?}");
         driver.reload().unwrap();
     }
 }
@@ -65,7 +79,7 @@ fn check(driver: &mut Driver, cases: &[(Command, Option<Refusal>)]) {
 fn nothing_is_paid_out_from_the_faulty_record_until_the_difference_is_booked() {
     let mut driver = corrected();
     assert_eq!(refusal(&mut driver, payout(1, 1)), None);
-    let outputs = driver.send(&[payment(), payout(1, 2), payout(0, 4)]);
+    let outputs = send(&mut driver, &[payment(), payout(1, 2), payout(0, 4)]);
     let outcomes = outputs.iter().filter_map(|output| match output {
         Output::Control(Control::Transferred(outcome)) => Some(outcome.refusal),
         _ => None,
@@ -106,7 +120,7 @@ fn nothing_is_paid_out_from_the_faulty_record_until_the_difference_is_booked() {
 #[test]
 fn a_booking_needs_both_operators() {
     let mut driver = corrected();
-    driver.send(&[payment(), operator(SetFeatureOperators { operators: 2, _reserved: [0; 7] })]);
+    send(&mut driver, &[payment(), operator(SetFeatureOperators { operators: 2, _reserved: [0; 7] })]);
     let by = |who| booking(1, 4, -500).option(PartTag::OPERATOR, who);
     let unconfirmed = Some(Refusal::TransferUnconfirmed);
     check(&mut driver, &[(by("anna"), unconfirmed), (by("anna"), unconfirmed), (by("ben"), None), (enable(), None)]);
@@ -116,8 +130,8 @@ fn a_booking_needs_both_operators() {
 #[test]
 fn an_auction_is_halted_with_the_venue() {
     let mut driver = corrected();
-    driver.send(&[start_auction(1, b'V', 60_000, 0)]);
-    driver.send(&[command(1, 1, enter(1, b'B', 1, 10_000)), command(2, 1, enter(1, b'S', 1, 10_000)), payment()]);
+    send(&mut driver, &[start_auction(1, b'V', 60_000, 0)]);
+    send(&mut driver, &[command(1, 1, enter(1, b'B', 1, 10_000)), command(2, 1, enter(1, b'S', 1, 10_000)), payment()]);
     let states = driver.machine.instruments().map(|it| it.state);
     assert_eq!(Vec::from_iter(states), [TradingState::Halted, TradingState::Trading]);
     let marker = driver.machine.halt_marker(InstrumentId(1)).unwrap();
@@ -129,11 +143,11 @@ fn an_auction_is_halted_with_the_venue() {
 #[test]
 fn without_the_correction_a_mismatch_changes_nothing_until_it_is_activated() {
     let mut driver = venue(&["corrections_0_3", "corrections_0_4"]);
-    driver.send(&[payment()]);
+    send(&mut driver, &[payment()]);
     assert!(driver.machine.has_ledger_mismatch());
     check(&mut driver, &[(payout(1, 1), None), (booking(1, 4, -500), Some(Refusal::Value))]);
     assert!(driver.machine.has_ledger_mismatch() && !driver.machine.is_suspended());
-    driver.send(&[activate("corrections_0_5", 1)]);
+    send(&mut driver, &[activate("corrections_0_5", 1)]);
     assert!(driver.machine.is_suspended_for_ledger());
     check(&mut driver, &[(booking(1, 4, -500), None), (enable(), None)]);
 }

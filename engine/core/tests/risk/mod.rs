@@ -5,6 +5,7 @@ mod cancel_only;
 mod funds;
 mod instrument_limits;
 pub(crate) mod limits;
+mod mismatch;
 pub(crate) mod notional;
 pub(crate) mod stopped_venue;
 mod supervision;

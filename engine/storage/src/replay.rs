@@ -22,6 +22,8 @@ pub struct Replayer {
     pub records: u64,
     pub digests_compared: u64,
     pub digests_too_old: u64,
+    /// The last batch after which the state is known to be the one that the log's leaders had.
+    pub agreed_index: u64,
     /// Whether the digests in the log come from several nodes.
     is_clustered: bool,
     /// See [`Self::difference`].
@@ -35,6 +37,7 @@ impl Replayer {
     pub fn new(machine: StateMachine) -> Self {
         Self {
             digests: DigestCheck::new(&machine),
+            agreed_index: machine.last_index().0,
             machine,
             batches: 0,
             records: 0,
@@ -139,7 +142,10 @@ impl Replayer {
                 self.digests_too_old += 1;
                 return Ok(());
             }
-            LoggedDigest::Same => None,
+            LoggedDigest::Same => {
+                self.agreed_index = self.agreed_index.max(batch.header.digest_index);
+                None
+            }
             LoggedDigest::Different(mismatch) => Some(mismatch),
         };
         self.digests_compared += 1;

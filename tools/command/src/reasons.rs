@@ -15,6 +15,8 @@ pub fn cancel_reason(letter: u8) -> &'static str {
         Some(CancelReason::Timeout) => "it has expired",
         Some(CancelReason::Supervisory) => "by an operator",
         Some(CancelReason::System) => "by cancel-on-disconnect or market-maker protection",
+        Some(CancelReason::PostOnlyNms | CancelReason::PostOnlyContra) => "it is post-only, and would have traded",
+        Some(CancelReason::Halted) => "the instrument is not trading",
         _ => "by the venue",
     }
 }

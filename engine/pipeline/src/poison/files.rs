@@ -139,6 +139,17 @@ pub fn add_skip<S: Storage>(journal: &S, skip: &Skip) -> Result<(), Fatal> {
     write_skips(journal, &skips)
 }
 
+/// Forgets what the log had after the record `sequence`, where it was cut. Later records will reuse those sequences.
+pub fn cut_skips<S: Storage>(journal: &S, sequence: u64) -> Result<(), Fatal> {
+    let mut skips = read_skips(journal)?;
+    if skips.is_empty() {
+        return Ok(());
+    }
+    skips.retain(|skip| skip.sequence <= sequence);
+    skips.iter_mut().filter(|skip| skip.logged > sequence).for_each(|skip| skip.logged = 0);
+    write_skips(journal, &skips)
+}
+
 /// Records that decisions are in the log. Each pair holds the sequences of the skipped record and
 /// of its `SkipRecord`.
 pub fn mark_logged<S: Storage>(journal: &S, logged: &[(u64, u64)]) -> Result<(), Fatal> {

@@ -17,6 +17,6 @@ pub mod mark;
 mod skip;
 
 pub use files::{POISON_NAME, Poison, Skip, read_poison, read_skips, remove_poison, write_poison};
-pub use files::{add_skip, mark_logged};
+pub use files::{add_skip, cut_skips, mark_logged};
 pub use hold::{Decision, Hold};
 pub use skip::{Body, Exclusions, apply_skips, skip_in, skip_record};

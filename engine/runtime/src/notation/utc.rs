@@ -18,11 +18,14 @@ impl fmt::Display for Utc {
 /// Why text is not a timestamp.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TimestampError {
-    #[error("`{text}` is not a timestamp: specify ns since the Unix epoch or UTC as 2026-01-02T09:30:00.5Z")]
+    #[error(
+        "`{text}` is not a timestamp: specify 2026-01-02T09:30:00.5Z in UTC, 2026-01-02T10:30+01:00 with an offset, or ns since the Unix epoch"
+    )]
     Malformed { text: String },
 }
 
-/// Parses ns since the Unix epoch, as digits, or `YYYY-MM-DD[THH:MM[:SS[.fraction]]][Z]` in UTC.
+/// Parses ns since the Unix epoch, as digits, or `YYYY-MM-DD[THH:MM[:SS[.fraction]]]` with an offset such as `+01:00`.
+/// With `Z` or without an offset it is UTC.
 pub fn parse(text: &str) -> Result<Utc, TimestampError> {
     let wrong = || TimestampError::Malformed { text: text.to_owned() };
     if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -32,13 +35,14 @@ pub fn parse(text: &str) -> Result<Utc, TimestampError> {
 }
 
 fn parse_date(text: &str) -> Option<u64> {
-    let text = text.strip_suffix('Z').unwrap_or(text);
+    let has_offset = text.split_once(':').is_some_and(|(_, time)| time.contains(['+', '-']));
+    let (text, zone) = if has_offset { (text, "") } else { (text.strip_suffix('Z').unwrap_or(text), "Z") };
     // The calendar would read a leap second as the second before it.
     if text.contains(":60") {
         return None;
     }
     let midnight = if text.contains(':') { "" } else { "T00:00" };
-    let instant: Timestamp = format!("{text}{midnight}Z").parse().ok()?;
+    let instant: Timestamp = format!("{text}{midnight}{zone}").parse().ok()?;
     u64::try_from(instant.as_nanosecond()).ok()
 }
 
@@ -58,6 +62,9 @@ mod tests {
             assert_eq!(parse(text), Ok(Utc(ns)));
             assert_eq!(parse(&ns.to_string()), Ok(Utc(ns)));
         }
+        for text in ["2026-01-02T10:30+01:00", "2026-01-02 04:30:00-05", "2026-01-02T15:00:00+0530"] {
+            assert_eq!(parse(text), parse("2026-01-02T09:30Z"), "{text}");
+        }
         assert_eq!(parse("2026-01-02"), parse("2026-01-02T00:00"));
         assert_eq!(parse("2026-01-02 09:30:00.5"), parse("2026-01-02T09:30:00.500000000Z"));
     }
@@ -76,7 +83,8 @@ mod tests {
             "2026-01",
             "2600-01-01",
             "-5",
-            "2026-01-02T09:30:00+01:00",
+            "2026-01-02T09:30:00+01:00Z",
+            "2026-01-02+01:00",
             "99999999999999999999999",
         ] {
             assert!(parse(text).is_err(), "{text}");

@@ -103,6 +103,8 @@ fn choose_at_most<S: Storage>(
     let mut cause = None;
     // The last batch that is known to have opened or rolled a day.
     let mut day_index = 0;
+    // The newest snapshot that lacks only its stream files.
+    let mut without_streams = None;
     let indices = snapshot::list_from_floor(storage).map_err(|e| storage_fatal(&e))?;
     for index in indices.into_iter().rev() {
         let opened = SnapshotFile::open(storage, index, meta.cluster_id);
@@ -137,6 +139,9 @@ fn choose_at_most<S: Storage>(
             Ok(Ok(Ok(loaded))) => return Ok(after_snapshot(loaded, witness_index, report)),
             Ok(Ok(Err(unusable))) | Err(unusable) => {
                 unusable.check_supported()?;
+                if matches!(unusable, Unusable::StreamFile { .. } | Unusable::StreamFileAbsent { .. }) {
+                    without_streams.get_or_insert(index);
+                }
                 cause = cause.or(non_damage_cause(&unusable));
                 report(&format!("recovery: {unusable}; trying an older one"));
             }
@@ -144,6 +149,15 @@ fn choose_at_most<S: Storage>(
         }
     }
     if let Err(fatal) = check_no_floor(storage) {
+        // A restored venue begins a new trading session, so no client needs the messages that cannot be rebuilt.
+        if let Some(index) = without_streams
+            && snapshot::is_restored(storage).map_err(|e| storage_fatal(&e))?
+            && let Ok(file) = SnapshotFile::open(storage, index, meta.cluster_id)
+            && let Ok(loaded) = load(&file, capacity)
+        {
+            let loaded = resume_streams_of_earlier_day(streams, loaded, report)?;
+            return Ok(after_snapshot(loaded, witness_index, report));
+        }
         return Err(cause.unwrap_or(fatal));
     }
     from_log_start(first, meta, capacity, witness_index, cause)

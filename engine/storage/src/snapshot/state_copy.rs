@@ -1,8 +1,8 @@
 //! A second state machine, which follows the committed log in the segments.
 //!
 //! It never applies an uncommitted batch, and its snapshots never cover more than what is durable. It compares its
-//! digests with those in the log, and writes no snapshot if they differ, or if its ledger is corrupt. A ledger whose running
-//! sums show that it does not add up is saved, because every node has that state, and a back-out needs it.
+//! digests with those in the log, and writes no snapshot if they differ, or if its ledger is corrupt. A ledger whose
+//! running sums show that it does not add up is saved, because every node has that state, and a back-out needs it.
 
 use super::content::{LoadedSnapshot, StreamMarkSink, Unusable, check_no_floor, load, open_newest, save};
 use super::sink::SnapshotSink;

@@ -260,9 +260,20 @@ impl<J: Storage, A: Storage> ContinuousBackup<J, A> {
 }
 
 impl<A: Storage> Archive<A> {
-    /// Copies the skipped records, the address table and the fenced nodes, if they have changed.
+    /// Copies the skipped records, the address table, the fenced nodes and the replay floors, if they have changed.
     pub fn add_small_files<J: Storage>(&self, journal: &J) -> Result<(), StorageError> {
-        SMALL_FILES.iter().try_for_each(|name| copy_small(journal, self.storage(), name))
+        SMALL_FILES.iter().try_for_each(|name| copy_small(journal, self.storage(), name))?;
+        self.copy_floors(journal, self.storage())
+    }
+
+    /// A floor is of no use until the archive has a snapshot from it on.
+    fn copy_floors<F: Storage, T: Storage>(&self, from: &F, to: &T) -> Result<(), StorageError> {
+        for floor in snapshot::floors(from)? {
+            if self.entries().iter().any(|entry| entry.kind == ArchiveKind::Snapshot && entry.number >= floor) {
+                copy_small(from, to, &snapshot::floor_name(floor))?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -327,6 +338,7 @@ pub fn restore_open_segment<A: Storage, J: Storage>(
     for small in SMALL_FILES.into_iter().filter(|small| !names.iter().any(|name| name == small)) {
         copy_small(storage, journal, small)?;
     }
+    archive.copy_floors(storage, journal)?;
     journal.sync_directory()?;
     Ok(restored)
 }

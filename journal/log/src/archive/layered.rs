@@ -5,11 +5,12 @@
 //! they never act on a file that exists only in the archive.
 
 use super::{Archive, ArchiveError, ArchiveKind};
-use crate::LogBuffer;
+use crate::segment::{segment_name, segment_number};
 use crate::storage::{
     DirectStorage, DiskSpace, FileId, FileInfo, Storage, StorageBytes, StorageError, Volatility, WriteMode, exists,
     replace_file,
 };
+use crate::{LogBuffer, snapshot};
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -63,6 +64,18 @@ pub fn archive_location<S: Storage>(journal: &S) -> Result<Option<PathBuf>, Stor
 pub struct LayeredStorage<S: Storage = DirectStorage> {
     journal: S,
     archive: Option<Arc<Layer<S>>>,
+    pinned: Option<Arc<Pinned>>,
+}
+
+/// The most snapshots that [`LayeredStorage::pin`] keeps mapped. The oldest ones are removed first.
+const PINNED_SNAPSHOTS_MAX: usize = 64;
+
+/// The files of a running node's journal at one moment.
+#[derive(Debug)]
+struct Pinned {
+    first_segment: u64,
+    /// By name. A mapping outlasts its file, which matters because a node without an archive keeps no copy.
+    snapshots: HashMap<String, StorageBytes>,
 }
 
 #[derive(Debug)]
@@ -75,15 +88,47 @@ struct Layer<S: Storage> {
 impl<S: Storage> LayeredStorage<S> {
     /// Wraps a journal directory that has no archive.
     pub fn new(journal: S) -> Self {
-        Self { journal, archive: None }
+        Self { journal, archive: None, pinned: None }
     }
 
     /// Wraps a journal directory and its archive. Files archived after this call are not visible.
     pub fn with_archive(journal: S, archive: Archive<S>) -> Self {
+        Self::new(journal).and_archive(archive)
+    }
+
+    /// Adds the journal's archive.
+    pub fn and_archive(self, archive: Archive<S>) -> Self {
         let entries = archive.entries().iter();
         let kinds = entries.map(|entry| (entry.name(), (entry.kind, entry.number)));
         let layer = Layer { kinds: kinds.collect(), archive };
-        Self { journal, archive: Some(Arc::new(layer)) }
+        Self { archive: Some(Arc::new(layer)), ..self }
+    }
+
+    /// Keeps the present segments and snapshots, and all later segments, readable while a running node removes them.
+    pub fn pin(self) -> Result<Self, StorageError> {
+        let first_segment = self.first_segment()?;
+        let names = snapshot::list(&self.journal)?.into_iter().take(PINNED_SNAPSHOTS_MAX).map(snapshot::snapshot_name);
+        // One that cannot be read now gives its error to whoever reads it later.
+        let snapshots = names.filter_map(|name| Some((name.clone(), self.journal.map(&name).ok()?))).collect();
+        Ok(Self { pinned: Some(Arc::new(Pinned { first_segment, snapshots })), ..self })
+    }
+
+    fn first_segment(&self) -> Result<u64, StorageError> {
+        Ok(self.journal.list()?.iter().filter_map(|name| segment_number(name)).min().unwrap_or(0))
+    }
+
+    /// A file that the node has removed since [`Self::pin`]. It removes a segment only after it has archived it.
+    fn removed(&self, name: &str) -> Option<Result<StorageBytes, StorageError>> {
+        let pinned = self.pinned.as_ref()?;
+        if let Some(bytes) = pinned.snapshots.get(name) {
+            return Some(Ok(StorageBytes::copy_of(bytes)));
+        }
+        let number = segment_number(name)?;
+        if !(pinned.first_segment..self.first_segment().ok()?).contains(&number) {
+            return None;
+        }
+        let archive = Archive::open(DirectStorage::open(&archive_location(&self.journal).ok()??).ok()?).ok()?;
+        LayeredStorage::with_archive(archive.storage().clone(), archive).unpacked(name)
     }
 
     /// The journal directory without the archive.
@@ -146,11 +191,14 @@ impl<S: Storage> Storage for LayeredStorage<S> {
 
     fn list(&self) -> Result<Vec<String>, StorageError> {
         let mut names = self.journal.list()?;
-        if let Some(layer) = &self.archive {
-            names.extend(layer.kinds.keys().cloned());
-            names.sort_unstable();
-            names.dedup();
+        if let Some(pinned) = &self.pinned {
+            let first = names.iter().filter_map(|name| segment_number(name)).min().unwrap_or(0);
+            names.extend((pinned.first_segment..first).map(segment_name));
+            names.extend(pinned.snapshots.keys().cloned());
         }
+        names.extend(self.archive.iter().flat_map(|layer| layer.kinds.keys().cloned()));
+        names.sort_unstable();
+        names.dedup();
         Ok(names)
     }
 
@@ -168,7 +216,9 @@ impl<S: Storage> Storage for LayeredStorage<S> {
 
     fn map(&self, name: &str) -> Result<StorageBytes, StorageError> {
         match self.journal.map(name) {
-            Err(StorageError::NotFound { path }) => self.unpacked(name).unwrap_or(Err(StorageError::NotFound { path })),
+            Err(StorageError::NotFound { path }) => {
+                self.unpacked(name).or_else(|| self.removed(name)).unwrap_or(Err(StorageError::NotFound { path }))
+            }
             other => other,
         }
     }

@@ -2,10 +2,11 @@ use super::retention::Retention;
 use super::*;
 use crate::directory::AcknowledgementPolicy;
 use crate::segment::segment_name;
-use crate::snapshot::{SnapshotInfo, SnapshotWriter, snapshot_name};
+use crate::snapshot::{SnapshotInfo, SnapshotWriter, UNBALANCED_TAG, snapshot_name};
 use crate::storage::{DirectStorage, Fault, FaultyStorage, MemoryStorage, Storage};
 use crate::testing::{DATA_LENGTH, Harness, disk_directory};
 use crate::{LogTail, TimelineId};
+use std::collections::BTreeSet;
 
 const ONE: Retention = Retention { keep: 1, keep_ns: 0 };
 
@@ -28,8 +29,12 @@ fn snapshot(storage: &MemoryStorage, tail: &LogTail) {
 }
 
 fn snapshot_of_day(storage: &MemoryStorage, tail: &LogTail, stream_index: u64) {
+    snapshot_with_section(storage, tail, stream_index, 1);
+}
+
+fn snapshot_with_section(storage: &MemoryStorage, tail: &LogTail, stream_index: u64, tag: u32) {
     let mut writer = SnapshotWriter::create(storage, tail.index).unwrap();
-    writer.section(1).unwrap();
+    writer.section(tag).unwrap();
     writer.bytes(&tail.index.to_le_bytes()).unwrap();
     let info = SnapshotInfo {
         cluster_id: crate::ClusterId([1; 16]),
@@ -154,6 +159,41 @@ fn a_damaged_snapshot_is_neither_trimmed_nor_counted() {
     assert!(gone.iter().all(|kept| kept.number != newest));
     let segments = gone.iter().filter(|kept| kept.kind == ArchiveKind::Segment);
     assert_eq!(segments.count(), 1, "segment 1 is needed by the older one");
+}
+
+#[test]
+fn the_last_sound_snapshot_stays_as_long_as_a_later_one_whose_ledger_does_not_add_up() {
+    let mut harness = journal();
+    let sound = *crate::snapshot::list(&harness.storage).unwrap().iter().max().unwrap();
+    let mut add = |tag| {
+        harness.append(1, &[2000], 0);
+        harness.drain().unwrap();
+        let tail = *harness.appender.tail();
+        snapshot_with_section(&harness.storage, &tail, 0, tag);
+        keep(&harness.storage, MemoryStorage::new()).unwrap();
+        (tail.index, BTreeSet::from_iter(crate::snapshot::list(&harness.storage).unwrap()))
+    };
+    for _ in 0..2 {
+        let (newest, kept) = add(UNBALANCED_TAG);
+        assert_eq!(kept, [sound, newest].into());
+    }
+    let (newest, kept) = add(1);
+    assert_eq!(kept, [newest].into());
+}
+
+/// Regression: `journal verify` reported damage, because the node had removed a snapshot since the tool had listed it.
+#[test]
+fn a_reader_keeps_the_snapshots_that_a_node_removes_meanwhile() {
+    let harness = journal();
+    let before = harness.storage.copy();
+    let reader = LayeredStorage::new(harness.storage.clone()).pin().unwrap();
+    let mut archiver = Archiver::<_, MemoryStorage>::new(&harness.storage, &harness.meta, None, ONE);
+    while archiver.do_work(u64::MAX, u64::MAX, u64::MAX).unwrap().is_some() {}
+    assert_eq!(files(&harness.storage).len(), files(&before).len() - 2);
+    for name in files(&before) {
+        assert!(reader.list().unwrap().contains(&name), "{name}");
+        assert_eq!(Some(reader.map(&name).unwrap().to_vec()), before.get(&name), "{name}");
+    }
 }
 
 /// Regression: without an archive nothing was ever removed, and snapshots filled the disk.

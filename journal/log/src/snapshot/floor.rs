@@ -5,7 +5,7 @@
 //! because they tell the journal tools where the log has changed its release.
 
 use super::{list, snapshot_name};
-use crate::storage::{Storage, StorageError, replace_file};
+use crate::storage::{Storage, StorageError, exists, replace_file};
 
 const SUFFIX: &str = ".floor";
 
@@ -35,6 +35,24 @@ pub fn floors<S: Storage>(journal: &S) -> Result<Vec<u64>, StorageError> {
 pub fn raise_floor<S: Storage>(journal: &S, index: u64) -> Result<(), StorageError> {
     let text = format!("A release was backed out. No replay begins before {}.\n", snapshot_name(index));
     replace_file(journal, &floor_name(index), text.as_bytes())
+}
+
+/// Records that the journal was restored from a backup, which has no stream files. Those from before the floor cannot
+/// be rebuilt, so a start must do without them. The record ends with the next floor.
+pub fn mark_restored<S: Storage>(journal: &S) -> Result<(), StorageError> {
+    match floor(journal)? {
+        0 => Ok(()),
+        floor => replace_file(journal, &restored_name(floor), b"This journal was restored after a back-out.\n"),
+    }
+}
+
+/// Returns whether [`mark_restored`] was called under the present floor.
+pub fn is_restored<S: Storage>(journal: &S) -> Result<bool, StorageError> {
+    exists(journal, &restored_name(floor(journal)?))
+}
+
+fn restored_name(floor: u64) -> String {
+    format!("{floor:016}.restored")
 }
 
 /// Indices of the snapshots from which a replay may begin, ascending.

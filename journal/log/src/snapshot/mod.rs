@@ -12,7 +12,7 @@ mod writer;
 
 pub use file::{SnapshotError, SnapshotFile};
 pub(crate) use floor::floor_index;
-pub use floor::{floor, floor_name, floors, list_from_floor, raise_floor};
+pub use floor::{floor, floor_name, floors, is_restored, list_from_floor, mark_restored, raise_floor};
 pub use read_back::read_back;
 pub use writer::SnapshotWriter;
 

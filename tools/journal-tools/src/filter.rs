@@ -38,7 +38,7 @@ pub struct FilterArguments {
     /// UserRefIdx (3:1:17)
     #[arg(long, value_name = "ORDER", value_parser = parse_order)]
     order: Option<(SessionName, OrderKey)>,
-    /// Earliest time: UTC as 2026-01-02T09:30:00.5Z, or ns since the Unix epoch
+    /// Earliest time: 2026-01-02T09:30:00.5Z, 2026-01-02T10:30+01:00, or ns since the Unix epoch
     #[arg(long, value_name = "TIME", value_parser = utc::parse)]
     from_time: Option<Utc>,
     /// Latest time

@@ -1,13 +1,16 @@
 //! Applies a log to a new state machine, for every command that needs the state or the events of a journal.
 
+pub(crate) mod back_out;
 pub(crate) mod extent;
 pub(crate) mod start;
 pub(crate) mod stream_hash;
 
 use crate::print::output::Failure;
+use crate::read::cursor::Cursor;
 use crate::read::journal_dir::OpenedJournal;
 use crate::read::log_end::{self, LogEnd, Outcome};
 use crate::read::progress::Progress;
+use crate::replay::back_out::BackOut;
 use crate::replay::extent::Extent;
 use crate::replay::stream_hash::StreamHashes;
 use lockstep_command::output::print_error;
@@ -90,6 +93,14 @@ pub struct Replayed {
     pub log_end: Option<LogEnd>,
     /// Why the state machine stopped before the end of the log.
     pub stopped: Option<Fatal>,
+    /// The last batch after which the log's digests confirm the state.
+    pub agreed_index: u64,
+    /// If it stopped because it differs from the log: the first batch after which that is known.
+    pub differing_index: Option<u64>,
+    /// True if it stopped because of a back-out, so that another binary is needed and the state must not be shown.
+    pub needs_other_binary: bool,
+    /// If the replay began at a back-out that the caller did not ask for: what the earlier records need.
+    pub omitted: Option<String>,
     pub elapsed: Duration,
 }
 
@@ -97,10 +108,33 @@ impl Replayed {
     /// Like [`Self::result`], for results that need the log from its start.
     pub fn full_log_result(&self, opened: &OpenedJournal, extent: &Extent) -> Result<(), Fatal> {
         self.result(extent)?;
-        if self.first_sequence > 1 && extent.from_snapshot.is_none() {
-            return Err(opened.incomplete("the result is valid only", self.first_sequence));
+        if self.first_sequence > 1 && extent.from_snapshot.is_none() && self.omitted.is_none() {
+            return Err(self.incomplete(opened, "the result is valid only"));
         }
         Ok(())
+    }
+
+    /// Fails if a part of the replay needs another binary. Whatever the sink has collected may then be wrong.
+    pub fn check_binary(&self) -> Result<(), Fatal> {
+        match &self.stopped {
+            Some(fatal) if self.needs_other_binary => Err(Fatal::new(fatal.code, fatal.message.clone())),
+            _ => Ok(()),
+        }
+    }
+
+    /// The error for a result that lacks the records before [`Self::first_sequence`].
+    pub fn incomplete(&self, opened: &OpenedJournal, message: &str) -> Fatal {
+        incomplete(opened, message, self.first_sequence, self.omitted.as_deref())
+    }
+
+    /// Says on standard error that the replay began at a back-out, if it did.
+    pub fn warn_of_back_out(&self) {
+        if let Some(advice) = &self.omitted {
+            print_error(format_args!(
+                "lockstep: the result begins at sequence {}, because {advice}",
+                self.first_sequence
+            ));
+        }
     }
 
     /// Warns on standard error if a torn tail was skipped, for commands whose output does not show
@@ -132,6 +166,15 @@ impl Replayed {
         Ok(())
     }
 
+    /// The sequence number after which no digest has confirmed the replay. `None` if it has confirmed all, or has
+    /// failed.
+    pub fn not_compared_after(&self, opened: &OpenedJournal) -> Result<Option<u64>, Failure> {
+        if self.stopped.is_some() || self.agreed_index >= self.machine.last_index().0 {
+            return Ok(None);
+        }
+        Ok(Some(Cursor::after_index(opened, self.agreed_index)?.tail().next_sequence - 1))
+    }
+
     /// Number of batches at the tail of a cluster node's log that are not known to be committed.
     /// They are not applied.
     pub fn uncommitted_batches(&self) -> u64 {
@@ -157,9 +200,65 @@ impl Replayed {
     }
 }
 
+/// The error for a result that begins at `from_sequence`. `omitted` is as in [`Replayed`].
+pub fn incomplete(opened: &OpenedJournal, message: &str, from_sequence: u64, omitted: Option<&str>) -> Fatal {
+    match omitted {
+        Some(advice) => {
+            Fatal::new(ExitCode::Incomplete, format!("{message} from sequence {from_sequence} on: {advice}"))
+        }
+        None => opened.incomplete(message, from_sequence),
+    }
+}
+
+/// Begins `extent` at its last back-out up to which this binary replays the log differently, unless the caller has
+/// chosen where it begins. Also returns what the earlier records need.
+pub fn after_back_out(opened: &OpenedJournal, extent: &Extent) -> Result<(Extent, Option<String>), Failure> {
+    let all = if extent.from_snapshot.is_none() { BackOut::all(opened) } else { Vec::new() };
+    for (at, back_out) in all.iter().enumerate().rev() {
+        let is_needed = extent.needed_after.is_some_and(|after| after < back_out.sequence());
+        let is_end = extent.until == Some(back_out.sequence()) || extent.until_index == Some(back_out.index());
+        if is_needed || is_end || !start::is_within(back_out.info, extent) {
+            continue;
+        }
+        let from_snapshot = at.checked_sub(1).map(|earlier| all[earlier].index());
+        let before = Extent { from_snapshot, until_index: Some(back_out.index()), ..Extent::default() };
+        // If that part cannot be replayed for another reason, the caller's own replay reports it.
+        if run(opened, &before, NullSink, u64::MAX).is_ok_and(|(replayed, _)| replayed.needs_other_binary) {
+            return Ok((Extent { from_snapshot: Some(back_out.index()), ..*extent }, Some(back_out.advice())));
+        }
+    }
+    Ok((*extent, None))
+}
+
 /// Applies the log to a new state machine, within `extent`.
 pub fn replay<S: LogSink>(opened: &OpenedJournal, extent: &Extent, sink: S) -> Result<(Replayed, S), Failure> {
+    let (extent, omitted) = after_back_out(opened, extent)?;
+    let (mut replayed, sink) = run(opened, &extent, sink, u64::MAX)?;
+    replayed.omitted = omitted;
+    // Only a later batch has the digest of the last ones, and a release that was backed out may differ just there.
+    let last_index = replayed.machine.last_index().0;
+    if replayed.stopped.is_none() && opened.floors.iter().any(|floor| *floor > last_index) {
+        let agreed = Extent { until_index: Some(replayed.agreed_index), ..Extent::default() };
+        let from_snapshot = start::newest_snapshot(opened, &agreed, |_| true).max(extent.from_snapshot);
+        let (rest, _) = run(opened, &Extent { from_snapshot, ..Extent::default() }, NullSink, last_index)?;
+        if rest.needs_other_binary {
+            (replayed.stopped, replayed.agreed_index) = (rest.stopped, rest.agreed_index);
+            (replayed.differing_index, replayed.needs_other_binary) = (rest.differing_index, true);
+        }
+    }
+    Ok((replayed, sink))
+}
+
+/// Like [`replay`], but begins where [`start::begin`] does. It also ends once the log has confirmed the state after the
+/// batch `until_agreed`.
+fn run<S: LogSink>(
+    opened: &OpenedJournal,
+    extent: &Extent,
+    sink: S,
+    until_agreed: u64,
+) -> Result<(Replayed, S), Failure> {
     let begin = start::begin(opened, extent)?;
+    let back_outs = BackOut::all(opened);
     let mut sink = sink;
     if begin.tail.index > 0 {
         sink.begin(&begin.replayer.machine)?;
@@ -179,6 +278,9 @@ pub fn replay<S: LogSink>(opened: &OpenedJournal, extent: &Extent, sink: S) -> R
         partial_batch: None,
         done: extent.until.is_some_and(|until| until < first_sequence),
         stopped: None,
+        until_agreed,
+        newest_snapshot: opened.newest_snapshot().map(|info| (info.tail.index, info.digest)),
+        back_outs: &back_outs[back_outs.partition_point(|it| it.index() <= from.index)..],
     };
     let progress = Progress::of_log("replaying", opened);
     let tail = segments(opened, from, &mut run, &progress)?;
@@ -203,7 +305,14 @@ pub fn replay<S: LogSink>(opened: &OpenedJournal, extent: &Extent, sink: S) -> R
         log_end = Some(classified);
     }
     let elapsed = progress.finish();
+    let differs = run.stopped.as_ref().is_some_and(|it| matches!(it.code, ExitCode::Diverged | ExitCode::NewerFormat));
+    let other_binary = differs.then(|| other_binary(&back_outs, run.back_outs.len())).flatten();
     let replayed = Replayed {
+        agreed_index: run.replayer.agreed_index,
+        differing_index: differs
+            .then(|| run.replayer.difference().map_or(run.replayer.machine.last_index().0, |it| it.index)),
+        needs_other_binary: other_binary.is_some(),
+        omitted: None,
         first_sequence,
         batches: run.replayer.batches,
         records: run.replayer.records,
@@ -213,10 +322,19 @@ pub fn replay<S: LogSink>(opened: &OpenedJournal, extent: &Extent, sink: S) -> R
         log_buffer_batches,
         partial_batch: run.partial_batch,
         log_end,
-        stopped: run.stopped,
+        stopped: other_binary.or(run.stopped),
         elapsed,
     };
     Ok((replayed, run.sink))
+}
+
+/// The error for a difference that a back-out explains. The replay had not reached the last `ahead` of `all`.
+fn other_binary(all: &[BackOut<'_>], ahead: usize) -> Option<Fatal> {
+    match all.split_at(all.len() - ahead) {
+        (_, [next, ..]) if !next.is_of_this_binary() => Some(next.needs_earlier_binary()),
+        ([.., last], _) if last.is_of_this_binary() => Some(last.needs_later_binary()),
+        _ => None,
+    }
 }
 
 /// The error for a log that is damaged before the snapshot from which recovery would start.
@@ -235,7 +353,7 @@ fn unreachable_fatal(opened: &OpenedJournal, reached: &LogTail, log_end: &LogEnd
 fn segments<S: LogSink>(
     opened: &OpenedJournal,
     from: LogTail,
-    run: &mut Run<S>,
+    run: &mut Run<'_, S>,
     progress: &Progress,
 ) -> Result<LogTail, Failure> {
     let durable = opened.is_live().then(|| opened.usable_log_buffer()).flatten();
@@ -260,7 +378,7 @@ fn segments<S: LogSink>(
     Ok(tail)
 }
 
-struct Run<S> {
+struct Run<'a, S> {
     replayer: Replayer,
     sink: S,
     /// The last sequence to apply.
@@ -276,9 +394,15 @@ struct Run<S> {
     partial_batch: Option<(u32, u32)>,
     done: bool,
     stopped: Option<Fatal>,
+    until_agreed: u64,
+    /// Its index and its digest. It may be the only witness of the last batches, because each has an earlier one's
+    /// digest.
+    newest_snapshot: Option<(u64, u64)>,
+    /// Those that the replay has not passed yet.
+    back_outs: &'a [BackOut<'a>],
 }
 
-impl<S: LogSink> Run<S> {
+impl<S: LogSink> Run<'_, S> {
     #[inline]
     fn apply(&mut self, batch: &BatchView<'_>) -> Result<(), Failure> {
         let header = &batch.header;
@@ -295,7 +419,8 @@ impl<S: LogSink> Run<S> {
         self.sink.batch(header);
         let whole = header.next_sequence() - 1 <= self.until;
         let result = if whole { self.replayer.apply(batch, &mut self.sink) } else { self.apply_prefix(batch) };
-        self.done = header.next_sequence() > self.until;
+        let result = result.and_then(|()| if whole { self.pass_snapshot(header.index) } else { Ok(()) });
+        self.done = header.next_sequence() > self.until || self.replayer.agreed_index >= self.until_agreed;
         if let Err(fatal) = result {
             self.stopped = Some(fatal);
             self.done = true;
@@ -303,6 +428,23 @@ impl<S: LogSink> Run<S> {
         }
         self.sink.batch_applied(&self.replayer.machine)?;
         self.done |= self.sink.is_done();
+        Ok(())
+    }
+
+    #[inline]
+    fn pass_snapshot(&mut self, index: u64) -> Result<(), Fatal> {
+        if let [next, later @ ..] = self.back_outs
+            && next.index() == index
+        {
+            next.check(&self.replayer.machine)?;
+            (self.back_outs, self.replayer.agreed_index) = (later, index);
+        } else if let Some((_, digest)) = self.newest_snapshot.filter(|it| it.0 == index) {
+            if digest != self.replayer.machine.digest() {
+                let message = format!("replay diverged: the digest after batch {index} differs from its snapshot's");
+                return Err(Fatal::new(ExitCode::Diverged, message));
+            }
+            self.replayer.agreed_index = index;
+        }
         Ok(())
     }
 

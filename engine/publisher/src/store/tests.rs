@@ -1,4 +1,4 @@
-//! Writer and reader with made-up messages. `tools/cli/tests/journal_tools/feed_store.rs` resumes from real journals.
+//! Writer and reader with made-up messages. `tools/cli/tests/journal_tools/feed/store.rs` resumes from real journals.
 
 use super::catalog::Catalog;
 use super::day::{CHECKSUM_INTERVAL, OpenDay, frame, stream_day};

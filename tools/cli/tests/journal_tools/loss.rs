@@ -1,17 +1,15 @@
 //! `cluster loss` lists the records that only a node's `.cut` files or its backup have.
 
 use crate::common::{USERS, activate, command, define_broker, define_firm, enter, login, risk_bounds, small_venue};
-use crate::support::fixture::{BatchLocation, ClosedJournal, copy, killed, patch, run_tool};
+use crate::support::fixture::{BatchLocation, ClosedJournal, back_up, copy, killed, patch, run_tool};
 use crate::support::trades::{break_trade, journal};
 use lockstep_journal::BATCH_HEADER_LENGTH;
-use lockstep_journal::archive::{Archive, ContinuousBackup, set_archive_location};
 use lockstep_journal::directory::{HardState, HardStateFile};
 use lockstep_journal::segment::segment_name;
 use lockstep_journal::storage::DirectStorage;
 use lockstep_record::PartTag;
 use serde_json::Value;
 use std::fs;
-use std::path::PathBuf;
 
 /// The listed records, and the totals.
 #[track_caller]
@@ -87,17 +85,6 @@ fn a_node_that_has_lost_data_says_so_even_without_a_copy() {
     let journal = DirectStorage::open(&fixture.journal()).unwrap();
     HardStateFile::update(&journal, &fixture.meta(), HardState::with_lost_writes).unwrap();
     assert!(warns());
-}
-
-/// Makes a continuous backup of the whole log, and returns its path.
-fn back_up(fixture: &ClosedJournal) -> PathBuf {
-    let batches = fixture.batches();
-    let path = fixture.directory.path().join("backup");
-    let (journal, archive) = (DirectStorage::open(&fixture.journal()).unwrap(), DirectStorage::create(&path).unwrap());
-    set_archive_location(&journal, &archive).unwrap();
-    let mut backup = ContinuousBackup::new(&journal, &fixture.meta(), Archive::open(archive).unwrap());
-    while backup.step(batches.last().unwrap().header.index).unwrap().has_more {}
-    path
 }
 
 /// Regression: a refused withdrawal was listed like an applied one, and the operator who repeated it moved money.

@@ -6,8 +6,7 @@ mod damage;
 mod decimals;
 mod diff;
 mod export;
-mod feed_book;
-mod feed_store;
+mod feed;
 #[path = "../golden.rs"]
 mod golden;
 mod golden_files;
@@ -18,6 +17,7 @@ mod pipes;
 mod rehearse;
 mod repair;
 mod replay;
+mod restore_point;
 mod selection;
 mod snapshots;
 mod support;

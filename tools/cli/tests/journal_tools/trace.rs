@@ -1,11 +1,14 @@
 //! `journal trace`: shows the history of an order, by each of its identifiers.
 
+use crate::common;
 use crate::support::fixture::{ClosedJournal, begin};
+use crate::support::trades::journal;
 use lockstep_bench::replay::builder::Records;
 use lockstep_record::batch::BatchKind;
+use lockstep_record::codes::{entry_state, scope};
 use lockstep_record::command::{CancelOrder, EnterOrder, ReplaceOrder};
 use lockstep_record::event::{Control, Delivery, Event, EventSink, NullSink};
-use lockstep_record::{Body, ConnectionEpoch, Gateway, RecordWriter, SessionId, Source};
+use lockstep_record::{Body, ConnectionEpoch, Gateway, PartTag, RecordWriter, SessionId, Source};
 use serde_json::Value;
 use std::collections::HashMap;
 
@@ -124,7 +127,10 @@ fn an_order_has_the_same_history_under_each_identifier() {
     assert_eq!(others.count(), 3);
     let text = fixture.run(&["trace", "{dir}", "1:1"]);
     assert_eq!((text.code, text.out.lines().count()), (0, history.len()));
-    assert!(text.out.contains("by enter_order of s2"), "{}", text.out);
+    for words in ["side=buy time_in_force=day", "liquidity=maker", "enter_order of FLOW02)", "reason=\"as requested\""]
+    {
+        assert!(text.out.contains(words), "{words}: {}", text.out);
+    }
 }
 
 /// `inspect` shows the requests about an order without a replay: the same commands as `trace`.
@@ -209,4 +215,27 @@ fn histories_of_a_busy_day_are_complete() {
             events.map(|e| (e["session"].as_u64().unwrap() as u32, e["number"].as_u64().unwrap())).collect();
         assert_eq!(&report, history, "{session}:{number}");
     }
+}
+
+/// A kill removes many orders over several batches, whose own records have nothing to do with it.
+#[test]
+fn a_cancel_that_takes_many_batches_is_attributed_to_its_command() {
+    const ORDERS: u32 = 3_000;
+    let mut venue = common::small_venue();
+    venue[0] = common::bounds(4_096, 32);
+    venue.extend(["corrections_0_3", "corrections_0_4", "corrections_0_5"].map(|name| common::activate(name, 1)));
+    let bid = |session, number| common::command(session, 1, common::enter(number, b'B', 1, 10_000));
+    let mut batches = vec![venue];
+    batches.extend(Vec::from_iter((1..=ORDERS).map(|number| bid(1, number))).chunks(200).map(<[_]>::to_vec));
+    let kill = |firm, by| common::set_entry_state(scope::FIRM, firm, entry_state::KILLED).option(PartTag::OPERATOR, by);
+    batches.extend([vec![kill(1, "anna")], vec![kill(2, "bert")]]);
+    batches.extend((1..200).map(|number| vec![bid(2, number)]));
+    let fixture = journal(&batches);
+    let cancels = [1, ORDERS].map(|number| {
+        let text = fixture.run(&["trace", "{dir}", &format!("ALICE:{number}")]).out;
+        let line = text.lines().last().unwrap().to_owned();
+        assert!(line.contains("canceled") && line.contains("kill --firm ACME, by \"anna\""), "{text}");
+        line.split_whitespace().next().unwrap().to_owned()
+    });
+    assert_ne!(cancels[0], cancels[1], "one batch has cancelled all orders");
 }

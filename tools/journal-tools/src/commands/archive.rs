@@ -2,13 +2,15 @@
 //! them.
 
 use super::loss::removed::count_missing_records;
+use super::restore_point::{self, RestorePoint};
 use crate::arguments::Directory;
 use crate::origin;
-use crate::print::output::{Failure, row};
+use crate::print::output::{Failure, row, storage_failure};
 use crate::read::journal_dir::{self, OpenedJournal};
 use crate::read::progress::Progress;
 use crate::read::walk::{Break, Location, Visitor, walk};
-use clap::Args;
+use crate::replay::extent::Extent;
+use clap::{ArgGroup, Args};
 use lockstep_api::admin::protocol::StatusView;
 use lockstep_command::output::counted;
 use lockstep_journal::archive::retention::Retention;
@@ -23,11 +25,12 @@ use lockstep_journal::directory::{
 };
 use lockstep_journal::seal::{SealError, SealKind, read_seals};
 use lockstep_journal::segment::{SegmentSource, segment_number};
-use lockstep_journal::snapshot::snapshot_index;
+use lockstep_journal::snapshot::{self, snapshot_index};
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
 use lockstep_journal::{BatchView, ClusterId, LogPosition, random_id};
 use lockstep_pipeline::journal::{directory_fatal, storage_code};
 use lockstep_runtime::fatal::ExitCode;
+use lockstep_runtime::notation::utc::{self, Utc};
 use lockstep_storage::drill::Drill;
 use serde_json::json;
 use std::io::Write;
@@ -53,6 +56,7 @@ pub struct ArchiveArguments {
 }
 
 #[derive(Args)]
+#[command(group = ArgGroup::new("point").requires_all(["directory", "archive"]).conflicts_with_all(["segment", "snapshot", "replace"]))]
 pub struct RestoreArguments {
     #[command(flatten)]
     directory: Directory,
@@ -78,6 +82,16 @@ pub struct RestoreArguments {
     // The configured directory is production's, and the drill marker is permanent.
     #[arg(long, requires = "directory", conflicts_with_all = ["segment", "snapshot", "replace"])]
     drill: bool,
+    /// Restore only up to the last batch that ends at or before this sequence number. DIR must be new, and becomes a
+    /// drill unless --production is given
+    #[arg(long, value_name = "SEQ", group = "point")]
+    until: Option<u64>,
+    /// Like --until, up to this time: 2026-01-02T09:30:00.5Z, 2026-01-02T10:30+01:00, or ns since the Unix epoch
+    #[arg(long, value_name = "TIME", value_parser = utc::parse, group = "point")]
+    until_time: Option<Utc>,
+    /// With --until or --until-time: make no drill, but a journal that replaces the venue, and fences its old nodes
+    #[arg(long, requires = "point", conflicts_with = "drill")]
+    production: bool,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -90,10 +104,6 @@ fn failure(error: &ArchiveError) -> Failure {
         _ => ExitCode::CheckFailed,
     };
     Failure::new(code, error.to_string())
-}
-
-fn storage_failure(error: &StorageError) -> Failure {
-    Failure::new(storage_code(error), error.to_string())
 }
 
 fn lock(opened: &OpenedJournal) -> Result<JournalDirectory<LayeredStorage>, Failure> {
@@ -271,12 +281,23 @@ pub fn restore(arguments: &RestoreArguments, out: &mut impl Write) -> Result<(),
     }
     // A new directory gets every file. It is not compared afterwards, because a node may be appending to the backup.
     let had_journal = journal_dir::locate(directory).is_ok();
-    if arguments.drill {
-        begin_drill(directory, archive.is_some())?;
-    }
+    let mut point = None;
     let (rebuilt, restored) = match &archive {
-        Some(archive) => restore_files(arguments, directory, archive)?,
-        None => Default::default(),
+        Some(archive) if arguments.has_point() => {
+            let (files, found) = restore_to_point(arguments, directory, archive)?;
+            point = Some(found);
+            files
+        }
+        _ => {
+            if arguments.drill {
+                begin_drill(directory, archive.is_some())?;
+            }
+            archive
+                .as_ref()
+                .map(|archive| restore_files(arguments, directory, archive))
+                .transpose()?
+                .unwrap_or_default()
+        }
     };
     if let Some(path) = &arguments.archive
         && had_journal
@@ -289,15 +310,20 @@ pub fn restore(arguments: &RestoreArguments, out: &mut impl Write) -> Result<(),
     let later = arguments.archive.as_deref().map(later_backups);
     let later = later.unwrap_or_default();
     if arguments.json {
-        let object = json!({ "restored": restored, "rebuilt": rebuilt, "drill": drill, "later_backups": later });
+        let object = json!({ "restored": restored, "rebuilt": rebuilt, "drill": drill, "later_backups": later, "point": point.as_ref().map(RestorePoint::to_json) });
         writeln!(out, "{object}")?;
     } else {
         for name in &rebuilt {
             row(out, "rebuilt", name)?;
         }
-        row(out, "restored", restored.len())?;
-        for name in &restored {
-            row(out, "", name)?;
+        if let Some(point) = &point {
+            point.print(out)?;
+        } else {
+            row(out, "restored", restored.len())?;
+            restored.iter().try_for_each(|name| row(out, "", name))?;
+        }
+        if arguments.production {
+            row(out, "next", "give the node an empty archive.directory: the backup continues beyond this journal")?;
         }
         if arguments.rebuild || rebuilt.contains(&HARD_STATE_NAME) {
             row(out, "next", format!("start the node. Unless it catches up from a peer, {}", StatusView::SUSPENDED))?;
@@ -314,6 +340,52 @@ pub fn restore(arguments: &RestoreArguments, out: &mut impl Write) -> Result<(),
         }
     }
     Ok(())
+}
+
+impl RestoreArguments {
+    fn has_point(&self) -> bool {
+        self.until.is_some() || self.until_time.is_some()
+    }
+}
+
+/// The names of the rebuilt files and of the restored files.
+type Files = (Vec<&'static str>, Vec<String>);
+
+/// Restores the whole backup into a new journal, and cuts its log. After a failure, no journal is left.
+fn restore_to_point(
+    arguments: &RestoreArguments,
+    directory: &Path,
+    archive: &Archive<DirectStorage>,
+) -> Result<(Files, RestorePoint), Failure> {
+    if std::fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_some()) {
+        let message =
+            format!("{} is not empty: restore to a point into a new directory; nothing was done", directory.display());
+        return Err(Failure::new(ExitCode::CheckFailed, message));
+    }
+    let journal = new_directory(directory);
+    let restore = || {
+        if !arguments.production {
+            begin_drill(directory, true)?;
+        }
+        let mut files = restore_files(arguments, directory, archive)?;
+        let opened = journal_dir::open(directory, None)?;
+        let _held = lock(&opened)?;
+        let extent = Extent { until: arguments.until, until_time: arguments.until_time, ..Extent::default() };
+        let point = restore_point::cut(&opened, &extent)?;
+        let names = opened.storage.list().map_err(|e| storage_failure(&e))?;
+        files.1.retain(|name| names.contains(name));
+        finish_restore(&opened)?;
+        Ok((files, point))
+    };
+    restore().inspect_err(|_| {
+        // If this fails, the journal is still marked as unfinished, and no node starts on it.
+        let _ = std::fs::remove_dir_all(journal);
+    })
+}
+
+fn finish_restore(opened: &OpenedJournal) -> Result<(), Failure> {
+    let journal = opened.storage.journal();
+    snapshot::mark_restored(journal).and_then(|()| end_restore(journal)).map_err(|e| storage_failure(&e))
 }
 
 /// Fails if the restored log lacks records of the archive. A restore keeps the segments that exist, and those may be
@@ -402,13 +474,13 @@ fn new_directory(directory: &Path) -> PathBuf {
     }
 }
 
-/// Returns the names of the rebuilt files and of the restored files.
+/// A restore to a point is left unfinished.
 fn restore_files(
     arguments: &RestoreArguments,
     directory: &Path,
     archive: &Archive<DirectStorage>,
-) -> Result<(Vec<&'static str>, Vec<String>), Failure> {
-    let rebuilds = arguments.rebuild || arguments.drill;
+) -> Result<Files, Failure> {
+    let rebuilds = arguments.rebuild || arguments.drill || arguments.has_point();
     let (rebuilt, mut restored) = if rebuilds { rebuild(directory, archive)? } else { (Vec::new(), Vec::new()) };
     let opened = journal_dir::open(directory, None)?;
     let _held = lock(&opened)?;
@@ -436,15 +508,15 @@ fn restore_files(
         let end = restore_open_segment(archive, opened.storage.journal());
         restored.extend(end.map_err(|e| failure(&e))?);
     }
-    if rebuilds {
-        end_restore(opened.storage.journal()).map_err(|e| storage_failure(&e))?;
+    if rebuilds && !arguments.has_point() {
+        finish_restore(&opened)?;
     }
     Ok((rebuilt, restored))
 }
 
 /// Rebuilds missing metadata files. Returns their names, and the files that had to be restored
 /// first.
-fn rebuild(directory: &Path, archive: &Archive<DirectStorage>) -> Result<(Vec<&'static str>, Vec<String>), Failure> {
+fn rebuild(directory: &Path, archive: &Archive<DirectStorage>) -> Result<Files, Failure> {
     let mut restored = Vec::new();
     let opened = match journal_dir::open(directory, None) {
         Err(Failure::Fatal(fatal)) if fatal.code == ExitCode::JournalMissing => {

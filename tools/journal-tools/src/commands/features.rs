@@ -284,13 +284,14 @@ pub fn run(directory: &Path, archive: &ArchiveArguments, is_json: bool, out: &mu
     let extent = Extent::default();
     let (replayed, history) = replay(&opened, &extent, History::default())?;
     replayed.warn_of_torn_tail();
+    replayed.warn_of_back_out();
     for row in &history.rows {
         let line = if is_json { row.to_json().to_string() } else { row.to_text() };
         writeln!(out, "{line}")?;
     }
     let result = replayed.full_log_result(&opened, &extent);
     // This claim is valid only if the whole log was read.
-    if history.rows.is_empty() && !is_json && result.is_ok() {
+    if history.rows.is_empty() && !is_json && result.is_ok() && replayed.omitted.is_none() {
         writeln!(out, "no feature was ever changed")?;
     }
     out.flush()?;

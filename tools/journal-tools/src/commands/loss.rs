@@ -7,7 +7,6 @@
 //! `removed.rs` lists the records that only the node's `.cut` files or its backup have.
 
 pub(crate) mod removed;
-mod words;
 
 use crate::arguments::JournalArguments;
 use crate::print::event_fields::{event_fields, event_name};
@@ -15,6 +14,7 @@ use crate::print::fields::{self, trimmed};
 use crate::print::output::Failure;
 use crate::print::readable::decimals;
 use crate::print::record_line::record_decimals;
+use crate::print::words::{self, AUTOMATIC_KINDS, Names, Parties, SIGNATURE};
 use crate::read::cursor::Cursor;
 use crate::read::journal_dir::{self, ArchiveArguments, OpenedJournal};
 use crate::read::log_end;
@@ -31,14 +31,12 @@ use lockstep_record::Scale;
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
 use lockstep_record::{InstrumentId, Kind, Locate, PartTag, Record, Sequence};
 use lockstep_runtime::fatal::ExitCode;
-use lockstep_runtime::notation::escaped;
 use lockstep_runtime::notation::utc::Utc;
 use removed::Source;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::path::PathBuf;
-use words::{AUTOMATIC_KINDS, Names, Parties};
 
 #[derive(Args)]
 #[command(mut_arg("directory", |arg| {
@@ -104,7 +102,7 @@ pub fn run(arguments: &LossArguments, json: bool, out: &mut impl Write) -> Resul
         failure: None,
     };
     // The old site's last responses are in batches that no later batch shows to be committed.
-    let extent = Extent { with_uncommitted: true, ..Extent::default() };
+    let extent = Extent { with_uncommitted: true, needed_after: Some(after), ..Extent::default() };
     let (replayed, lost) = replay(&old, &extent, lost)?;
     let Lost { counts, lists, names, .. } = lost;
     // Even if the replay ended at damage, these are lost.
@@ -357,9 +355,8 @@ impl<W: Write> Lost<'_, W> {
         let by = String::from_utf8_lossy(by.value);
         let kind = fields::kind_name(kind);
         let scale = scale_of_record(record, &self.tracker);
-        let signature = [PartTag::OPERATOR, PartTag::OPERATOR_REQUEST, PartTag::IDEMPOTENCY_KEY];
         if self.json {
-            let parts = record.parts().filter(|part| !signature.contains(&part.tag));
+            let parts = record.parts().filter(|part| !SIGNATURE.contains(&part.tag));
             let parts = parts.map(|part| (fields::part_name(part.tag), fields::part_value(&part)));
             let object = json!({
                 "type": "command",
@@ -375,8 +372,7 @@ impl<W: Write> Lost<'_, W> {
             });
             return Some(object.to_string());
         }
-        let command = self.names.command(record, scale, &signature);
-        Some(format!("{} {command}, by \"{}\" (sequence {sequence})", Utc(timestamp), escaped(&by)))
+        Some(format!("{} {} (sequence {sequence})", Utc(timestamp), self.names.signed_command(record, scale)?))
     }
 
     fn flush_command(&mut self) {

@@ -3,6 +3,7 @@
 
 pub(crate) mod archive;
 pub(crate) mod diff;
+mod difference;
 pub(crate) mod export;
 pub(crate) mod features;
 pub(crate) mod inspect;
@@ -12,6 +13,7 @@ pub(crate) mod rehearse;
 pub(crate) mod repair;
 pub(crate) mod replay;
 mod replay_report;
+mod restore_point;
 pub mod shadow;
 pub mod snapshots;
 pub mod snapshotter;

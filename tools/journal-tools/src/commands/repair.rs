@@ -289,7 +289,7 @@ fn io_failure(path: &Path, error: &std::io::Error) -> Failure {
     Failure::new(code, format!("{}: {error}", path.display()))
 }
 
-fn cut_failure(error: &CutError) -> Failure {
+pub(super) fn cut_failure(error: &CutError) -> Failure {
     let code = match error {
         CutError::NotABoundary { .. } | CutError::Proven { .. } => ExitCode::CheckFailed,
         CutError::NotKept => ExitCode::DiskFull,

@@ -1,11 +1,13 @@
 //! `lockstep journal replay`: computes the state at the end of the log or at any sequence.
 
-use super::replay_report::{Detail, Report};
+use super::difference::Difference;
+use super::replay_report::{Detail, Only, Report};
 use crate::arguments::JournalArguments;
 use crate::print::output::Failure;
 use crate::read::journal_dir::{ArchiveArguments, OpenedJournal};
 use crate::replay::extent::Extent;
 use crate::replay::replay;
+use crate::replay::start::newest_snapshot;
 use crate::replay::stream_hash::StreamHashes;
 use clap::Args;
 use lockstep_record::event::NullSink;
@@ -24,14 +26,25 @@ pub struct ReplayArguments {
     /// Details to add to the summary, separated by commas
     #[arg(long, value_name = "WHAT", value_delimiter = ',')]
     show: Vec<Detail>,
+    /// Show only this firm's balances, orders and sessions
+    #[arg(long, value_name = "FIRM", requires = "show")]
+    firm: Option<String>,
+    /// Show only this instrument's book and orders
+    #[arg(long, requires = "show")]
+    symbol: Option<String>,
     #[command(flatten)]
     archive: ArchiveArguments,
 }
 
 pub fn run(arguments: &ReplayArguments, out: &mut impl Write) -> Result<(), Failure> {
     let opened = open(arguments)?;
+    let mut extent = arguments.extent;
+    if !arguments.show.is_empty() && !arguments.show.contains(&Detail::Streams) && extent.from_snapshot.is_none() {
+        // The question is what the state was, and not whether the whole log leads to it.
+        extent.from_snapshot = newest_snapshot(&opened, &extent, |_| true);
+    }
     let (replayed, streams) = if arguments.show.contains(&Detail::Streams) {
-        let (replayed, streams) = replay(&opened, &arguments.extent, StreamHashes::default())?;
+        let (replayed, streams) = replay(&opened, &extent, StreamHashes::default())?;
         if streams.is_partial {
             let message = "`--show streams` needs the log from the start of the day, but the replay starts later: \
                         restore earlier segments, or omit --from-snapshot";
@@ -39,11 +52,15 @@ pub fn run(arguments: &ReplayArguments, out: &mut impl Write) -> Result<(), Fail
         }
         (replayed, Some(streams))
     } else {
-        (replay(&opened, &arguments.extent, NullSink)?.0, None)
+        (replay(&opened, &extent, NullSink)?.0, None)
     };
+    replayed.warn_of_back_out();
     let report = Report {
         is_json: arguments.json,
-        details: &arguments.show,
+        details: if replayed.needs_other_binary { &[] } else { &arguments.show },
+        only: Only::find(&replayed.machine, arguments.firm.as_deref(), arguments.symbol.as_deref())?,
+        difference: Difference::find(&opened, &replayed)?,
+        not_compared_after: replayed.not_compared_after(&opened)?,
         opened: &opened,
         replayed: &replayed,
         streams: streams.as_ref(),

@@ -1,19 +1,21 @@
 //! Prints the state that `journal replay` computed.
 
+use super::difference::Difference;
 use crate::print::fields::{text, trimmed};
+use crate::print::letters;
 use crate::print::output::{Failure, per_second, row};
 use crate::print::readable::decimals;
 use crate::read::journal_dir::OpenedJournal;
 use crate::replay::Replayed;
 use crate::replay::stream_hash::StreamHashes;
 use clap::ValueEnum;
+use lockstep_api::admin::protocol::FEE_ACCOUNT;
 use lockstep_core::StateMachine;
-use lockstep_core::inspect::{InstrumentView, LevelView, OrderView, SessionView};
-use lockstep_record::Side;
-use lockstep_record::{InstrumentId, Scale};
-use lockstep_runtime::notation::Decimal;
-use lockstep_runtime::notation::Table;
+use lockstep_core::inspect::{AssetView, BalanceView, InstrumentView, LevelView, OrderView, SessionView};
+use lockstep_record::{Amount, FirmId, InstrumentId, Scale, Side};
+use lockstep_runtime::fatal::ExitCode;
 use lockstep_runtime::notation::utc::Utc;
+use lockstep_runtime::notation::{Decimal, Table, escaped};
 use serde_json::{Value, json};
 use std::io::Write;
 
@@ -21,6 +23,8 @@ use std::io::Write;
 pub enum Detail {
     /// The price levels of every instrument
     Books,
+    /// Every account's balances
+    Balances,
     /// Every open order
     Orders,
     /// Every session, with its next outbound sequence number
@@ -29,9 +33,45 @@ pub enum Detail {
     Streams,
 }
 
+/// The firm and the instrument to which the details are limited.
+pub struct Only {
+    firm: Option<FirmId>,
+    instrument: Option<InstrumentId>,
+}
+
+impl Only {
+    pub fn find(machine: &StateMachine, firm: Option<&str>, symbol: Option<&str>) -> Result<Self, Failure> {
+        let missing = |option: &str, name: &str| {
+            let sequence = machine.last_sequence();
+            let message =
+                format!("--{option} {}: the venue had no such {option} at sequence {sequence}", escaped(name));
+            Failure::new(ExitCode::CheckFailed, message)
+        };
+        let firm = firm.map(|code| {
+            let named = machine.firms().find(|it| trimmed(&it.code).eq_ignore_ascii_case(code)).map(|it| it.firm);
+            named
+                .or(code.eq_ignore_ascii_case(FEE_ACCOUNT).then_some(FirmId::FEES))
+                .ok_or_else(|| missing("firm", code))
+        });
+        let instrument = symbol.map(|symbol| {
+            let named = machine.instruments().find(|it| trimmed(&it.symbol).eq_ignore_ascii_case(symbol));
+            named.map(|it| it.instrument).ok_or_else(|| missing("symbol", symbol))
+        });
+        Ok(Self { firm: firm.transpose()?, instrument: instrument.transpose()? })
+    }
+
+    fn has_firm(&self, firm: FirmId) -> bool {
+        self.firm.is_none_or(|only| only == firm)
+    }
+}
+
 pub struct Report<'a> {
     pub is_json: bool,
     pub details: &'a [Detail],
+    pub only: Only,
+    pub difference: Option<Difference>,
+    /// See [`Replayed::not_compared_after`].
+    pub not_compared_after: Option<u64>,
     pub opened: &'a OpenedJournal,
     pub replayed: &'a Replayed,
     pub streams: Option<&'a StreamHashes>,
@@ -44,11 +84,15 @@ impl Report<'_> {
             return Ok(());
         }
         self.print_state(out)?;
+        self.difference.iter().try_for_each(|difference| difference.print(out))?;
         if self.details.contains(&Detail::Sessions) {
             self.print_sessions(out)?;
         }
         if self.details.contains(&Detail::Books) {
             self.print_books(out)?;
+        }
+        if self.details.contains(&Detail::Balances) {
+            self.print_balances(out)?;
         }
         if self.details.contains(&Detail::Orders) {
             self.print_orders(out)?;
@@ -100,6 +144,13 @@ impl Report<'_> {
         row(out, "digest", format!("{:016x}", machine.digest()))?;
         let compared = format!("{} compared, {} too old", replayed.digests_compared, replayed.digests_too_old);
         row(out, "digests in the log", compared)?;
+        if let Some(sequence) = self.not_compared_after {
+            row(
+                out,
+                "not compared",
+                format!("what follows sequence {sequence}, because only a later batch has its digest"),
+            )?;
+        }
         row(out, "open orders", machine.open_order_count())?;
         row(out, "firms", machine.firms().count())?;
         row(out, "sessions", machine.sessions().count())?;
@@ -122,11 +173,11 @@ impl Report<'_> {
     fn print_sessions(&self, out: &mut impl Write) -> Result<(), Failure> {
         let header = ["session", "user", "firm", "epoch", "next number", "open orders", "connected"];
         let mut table = Table::new(header).align_numbers();
-        for session in self.machine().sessions() {
+        for session in self.sessions() {
             table.row([
                 session.session.0.to_string(),
                 trimmed(&session.user),
-                session.firm.0.to_string(),
+                self.account(session.firm),
                 session.epoch.0.to_string(),
                 session.next_outbound.0.to_string(),
                 session.open_orders.to_string(),
@@ -136,12 +187,42 @@ impl Report<'_> {
         Ok(write!(out, "\n{table}")?)
     }
 
+    fn sessions(&self) -> impl Iterator<Item = SessionView> + '_ {
+        self.machine().sessions().filter(|it| self.only.has_firm(it.firm))
+    }
+
+    fn instruments(&self) -> impl Iterator<Item = InstrumentView> + '_ {
+        self.machine().instruments().filter(|it| self.only.instrument.is_none_or(|only| only == it.instrument))
+    }
+
+    fn balances(&self) -> impl Iterator<Item = BalanceView> + '_ {
+        self.machine().balances().filter(|it| self.only.has_firm(it.firm))
+    }
+
+    /// A firm's code, or the name of the fee account.
+    fn account(&self, firm: FirmId) -> String {
+        self.machine().firm_of(firm.0).map_or_else(|| FEE_ACCOUNT.to_owned(), |it| trimmed(&it.code))
+    }
+
+    fn print_balances(&self, out: &mut impl Write) -> Result<(), Failure> {
+        let mut table = Table::new(["firm", "asset", "total", "held", "available"]).align_numbers();
+        for BalanceView { firm, asset, total, held } in self.balances() {
+            let amounts = [total, held, Amount(total.0 - held.0)].map(|amount| amount.to_string());
+            table.row([self.account(firm), asset.to_string()].into_iter().chain(amounts));
+        }
+        write!(out, "\n{table}")?;
+        if let Some(AssetView { asset, supply, sum }) = self.machine().find_unbalanced_asset() {
+            writeln!(out, "THE LEDGER DOES NOT ADD UP: the balances have {sum} {asset}, and the supply is {supply}")?;
+        }
+        Ok(())
+    }
+
     fn scale(&self, id: InstrumentId) -> Scale {
         self.machine().reference_data(id).unwrap_or_default().scale
     }
 
     fn print_books(&self, out: &mut impl Write) -> Result<(), Failure> {
-        for instrument in self.machine().instruments() {
+        for instrument in self.instruments() {
             let scale = self.scale(instrument.instrument);
             writeln!(
                 out,
@@ -183,24 +264,25 @@ impl Report<'_> {
     fn print_orders(&self, out: &mut impl Write) -> Result<(), Failure> {
         writeln!(
             out,
-            "\n{:>12} {:>8} {:>10} {:<8} side {:>14} {:>10} {:>10} tif",
-            "reference", "session", "user ref", "symbol", "price", "open", "executed"
+            "\n{:>12} firm user   {:>10} {:<8} side {:>14} {:>10} {:>10} tif",
+            "reference", "user ref", "symbol", "price", "open", "executed"
         )?;
         for (symbol, order) in self.orders() {
             let scale = self.scale(order.instrument);
             let limit = (!order.price.is_market()).then(|| Decimal::price(order.price.0, scale));
             writeln!(
                 out,
-                "{:>12} {:>8} {:>10} {:<8} {:<4} {:>14} {:>10} {:>10} {}",
+                "{:>12} {:<4} {:<6} {:>10} {:<8} {:<4} {:>14} {:>10} {:>10} {}",
                 order.reference.0,
-                order.session.0,
+                self.account(order.firm),
+                self.machine().session(order.session).map(|it| trimmed(&it.user)).unwrap_or_default(),
                 order.user_ref.number,
                 trimmed(&symbol),
-                text(&[order.side]),
+                letters::word("side", order.side).unwrap_or("?"),
                 limit.map_or_else(|| "market".to_owned(), |price| price.to_string()),
                 Decimal::quantity(order.open, scale),
                 Decimal::quantity(order.executed, scale),
-                text(&[order.time_in_force])
+                letters::word("time_in_force", order.time_in_force).unwrap_or("?")
             )?;
         }
         Ok(())
@@ -209,10 +291,10 @@ impl Report<'_> {
     /// Every open order with its symbol: by instrument, bids first, in order of priority.
     fn orders(&self) -> impl Iterator<Item = ([u8; 8], OrderView)> + '_ {
         let machine = self.machine();
-        machine.instruments().flat_map(move |instrument| {
+        self.instruments().flat_map(move |instrument| {
             [Side::Buy, Side::Sell].into_iter().flat_map(move |side| {
                 let orders = machine.book_orders(instrument.instrument, side);
-                orders.map(move |order| (instrument.symbol, order))
+                orders.filter(|order| self.only.has_firm(order.firm)).map(move |order| (instrument.symbol, order))
             })
         })
     }
@@ -250,6 +332,7 @@ impl Report<'_> {
             "partial_batch": replayed.partial_batch.map(|(applied, of)| json!({"applied": applied, "of": of})),
             "outcome": replayed.log_end.as_ref().map(|log_end| log_end.outcome.name()),
             "stopped": replayed.stopped.as_ref().map(|fatal| fatal.message.clone()),
+            "difference": self.difference.as_ref().map(Difference::to_json),
             "sequence": machine.last_sequence().0,
             "index": machine.last_index().0,
             "term": machine.last_term().0,
@@ -265,6 +348,7 @@ impl Report<'_> {
             "digest": format!("{:016x}", machine.digest()),
             "digests_compared": replayed.digests_compared,
             "digests_too_old": replayed.digests_too_old,
+            "not_compared_after": self.not_compared_after,
             "open_orders": machine.open_order_count(),
             "counters": {
                 "stale": counters.stale,
@@ -276,10 +360,17 @@ impl Report<'_> {
         });
         let mut put = |name: &str, value: Vec<Value>| object[name] = value.into();
         if self.details.contains(&Detail::Sessions) {
-            put("sessions", machine.sessions().map(session_json).collect());
+            put("sessions", self.sessions().map(session_json).collect());
         }
         if self.details.contains(&Detail::Books) {
-            put("books", machine.instruments().map(|i| self.book_json(&i)).collect());
+            put("books", self.instruments().map(|i| self.book_json(&i)).collect());
+        }
+        if self.details.contains(&Detail::Balances) {
+            let json = |BalanceView { firm, asset, total, held }| {
+                let [total, held] = [total, held].map(|amount| amount.to_string());
+                json!({ "firm": firm.0, "firm_code": self.account(firm), "asset": asset.as_str(), "total": total, "held": held })
+            };
+            put("balances", self.balances().map(json).collect());
         }
         if self.details.contains(&Detail::Orders) {
             let json = |(symbol, order): (_, OrderView)| {

@@ -159,6 +159,8 @@ fn load_one(opened: &OpenedJournal, index: u64) -> Result<LoadedSnapshot, Unusab
 
 fn verify(arguments: &VerifyArguments, out: &mut impl Write) -> Result<(), Failure> {
     let opened = arguments.common.journal.open()?;
+    let with_archive = arguments.replay.then(|| arguments.common.journal.open_with_archive(&Default::default()));
+    let with_archive = with_archive.transpose()?;
     let chosen = |index: &u64| arguments.snapshot.is_none_or(|wanted| wanted == *index);
     let indices: Vec<u64> = opened.snapshots.iter().map(|listed| listed.index).collect();
     let indices: Vec<u64> = indices.into_iter().filter(chosen).collect();
@@ -168,23 +170,37 @@ fn verify(arguments: &VerifyArguments, out: &mut impl Write) -> Result<(), Failu
     let mut rows = Vec::new();
     let mut bad = 0u64;
     for index in indices {
-        let problem = match load_one(&opened, index) {
-            Err(unusable) => Some(unusable.to_string()),
-            Ok(loaded) if arguments.replay => replay_mismatch(&opened, &loaded)?,
-            Ok(_) => None,
+        let verdict = match (load_one(&opened, index), &with_archive) {
+            (Err(unusable), _) => Verdict::Unusable(unusable.to_string()),
+            (Ok(loaded), Some(log)) => compare_with_replay(log, &loaded)?,
+            (Ok(_), None) => Verdict::Usable,
         };
-        bad += u64::from(problem.is_some());
-        rows.push((index, problem));
+        bad += u64::from(matches!(verdict, Verdict::Unusable(_)));
+        rows.push((index, verdict));
     }
+    let unreplayed = rows.iter().filter(|(_, verdict)| matches!(verdict, Verdict::NotReplayed(_))).count();
     if arguments.common.json {
-        let rows = rows.iter().map(|(index, problem)| json!({ "index": index, "error": problem }));
+        let rows = rows.iter().map(|(index, verdict)| match verdict {
+            Verdict::Usable => json!({ "index": index, "error": null }),
+            Verdict::NotReplayed(why) => json!({ "index": index, "error": null, "not_replayed": why }),
+            Verdict::Unusable(why) => json!({ "index": index, "error": why }),
+        });
         writeln!(out, "{}", json!({ "snapshots": rows.collect::<Vec<_>>(), "unusable": bad }))?;
     } else {
-        for (index, problem) in &rows {
-            row(out, &snapshot_name(*index), problem.as_deref().unwrap_or("ok"))?;
+        for (index, verdict) in &rows {
+            let text = match verdict {
+                Verdict::Usable => "ok".to_owned(),
+                Verdict::NotReplayed(why) => format!("loads, but was NOT REPLAYED: {why}"),
+                Verdict::Unusable(why) => why.clone(),
+            };
+            row(out, &snapshot_name(*index), text)?;
         }
     }
     match bad {
+        0 if unreplayed > 0 => {
+            let message = format!("{unreplayed} of {} snapshots could not be compared with a replay", rows.len());
+            Err(Failure::new(ExitCode::Incomplete, message))
+        }
         0 => Ok(()),
         bad => {
             let message = format!("{bad} of {} snapshots are unusable", rows.len());
@@ -193,31 +209,45 @@ fn verify(arguments: &VerifyArguments, out: &mut impl Write) -> Result<(), Failu
     }
 }
 
+enum Verdict {
+    Usable,
+    /// The snapshot loads, but `--replay` could not compare it, for this reason.
+    NotReplayed(String),
+    Unusable(String),
+}
+
 fn not_found(index: u64) -> Failure {
     let message = format!("there is no snapshot after batch {index}");
     Failure::new(ExitCode::CheckFailed, message)
 }
 
-/// Compares a snapshot with the state after replaying the log up to the same batch. Returns the difference, if there is
-/// one.
-fn replay_mismatch(opened: &OpenedJournal, loaded: &LoadedSnapshot) -> Result<Option<String>, Failure> {
+/// Compares a snapshot with the state after replaying the log up to the same batch.
+fn compare_with_replay(opened: &OpenedJournal, loaded: &LoadedSnapshot) -> Result<Verdict, Failure> {
     let extent = Extent { until_index: Some(loaded.header.info.tail.index), ..Extent::default() };
     let empty = StateMachine::new(Capacity::default());
     let feed = Feed::resume(&empty, Checkpoint::default(), Discard);
-    let (replayed, feed) = replay(opened, &extent, feed)?;
-    replayed.result(&extent)?;
+    let replayed = replay(opened, &extent, feed).and_then(|it| Ok(it.0.result(&extent).map(|()| it)?));
+    let (replayed, feed) = match replayed {
+        Err(Failure::Fatal(why)) if why.code == ExitCode::Incomplete => return Ok(Verdict::NotReplayed(why.message)),
+        Ok((replayed, _)) if replayed.batches == 0 => {
+            return Ok(Verdict::NotReplayed("the log before it was trimmed".to_owned()));
+        }
+        other => other?,
+    };
     let hash = replayed.machine.state_hash();
     let same = hash == loaded.header.info.state_hash && replayed.machine.last_index() == loaded.machine.last_index();
     if same && *feed.checkpoint() != loaded.checkpoint {
-        return Ok(Some(format!(
+        return Ok(Verdict::Unusable(format!(
             "a replay gives the feed checksum {:016x}, the snapshot has {:016x}",
             feed.checkpoint().checksum(),
             loaded.checkpoint.checksum()
         )));
     }
-    Ok((!same).then(|| {
-        format!("a replay gives the state hash {} after batch {}", hex::encode(hash), replayed.machine.last_index())
-    }))
+    if same {
+        return Ok(Verdict::Usable);
+    }
+    let index = replayed.machine.last_index();
+    Ok(Verdict::Unusable(format!("a replay gives the state hash {} after batch {index}", hex::encode(hash))))
 }
 
 fn show(arguments: &ShowArguments, out: &mut impl Write) -> Result<(), Failure> {

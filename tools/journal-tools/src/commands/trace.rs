@@ -5,30 +5,36 @@
 //! record that entered the first order. The log is replayed twice: to find the chains that match
 //! the given name, and then to print them.
 
+mod cause;
+
 use crate::arguments::JournalArguments;
 use crate::filter::key;
 use crate::print::event_fields::{event_fields, event_name};
 use crate::print::fields;
+use crate::print::letters;
 use crate::print::output::Failure;
 use crate::print::readable::{decimals, field};
-use crate::print::record_line::RecordLine;
+use crate::print::record_line::{RecordLine, fields_text};
+use crate::print::words::Names;
 use crate::read::journal_dir::ArchiveArguments;
 use crate::replay::extent::Extent;
-use crate::replay::{LogSink, replay};
+use crate::replay::{LogSink, after_back_out, replay};
 use crate::scales::scale_of_record;
+use cause::{Cause, MassCancels};
 use clap::Args;
 use lockstep_core::StateMachine;
 use lockstep_feed::order_tracker::{LIFE_BEFORE, LiveOrder, OrderKey, OrderTracker};
 use lockstep_journal::BatchHeader;
 use lockstep_record::command::{CancelOrder, DefineSession, EnterOrder, ModifyOrder, ReplaceOrder};
-use lockstep_record::event::{Control, Delivery, Event, EventSink};
-use lockstep_record::{ClientOrderId, InstrumentId, Locate, Record, Scale, Sequence};
+use lockstep_record::event::{CancelReason, Control, Delivery, Event, EventSink};
+use lockstep_record::{ClientOrderId, InstrumentId, Kind, Locate, Record, Scale, Sequence};
 use lockstep_runtime::fatal::ExitCode;
 use lockstep_runtime::notation::utc::Utc;
 use lockstep_wire::soup::User;
 use serde_json::{Value, json};
 use std::collections::{BTreeSet, HashMap};
 use std::io::Write;
+use zerocopy::IntoBytes;
 
 /// Maximum number of chains with the same name. A client may give every order the same id.
 pub const CHAINS_MAX: usize = 10_000;
@@ -64,11 +70,9 @@ enum Name {
 }
 
 impl Name {
-    /// Returns whether these chains are complete and the only matches, although the start of the
-    /// log is missing. That requires a unique name, and chains that start in the available part.
-    fn is_complete(self, chains: &BTreeSet<u64>) -> bool {
-        let once = matches!(self, Self::Reference(_) | Self::Match(_));
-        once && chains.iter().all(|chain| *chain < LIFE_BEFORE)
+    /// Returns whether no order in a missing part of the log can have the same name.
+    fn is_unique(self) -> bool {
+        matches!(self, Self::Reference(_) | Self::Match(_))
     }
 }
 
@@ -113,7 +117,11 @@ pub fn run(arguments: &TraceArguments, out: &mut impl Write) -> Result<(), Failu
         found: BTreeSet::new(),
         too_many: false,
     };
-    let (replayed, search) = replay(&opened, &arguments.extent, search)?;
+    let (extent, omitted) = after_back_out(&opened, &arguments.extent)?;
+    let extent = Extent { needed_after: Some(0), ..extent };
+    let (mut replayed, search) = replay(&opened, &extent, search)?;
+    replayed.omitted = omitted;
+    replayed.check_binary()?;
     let mut result = replayed.result(&arguments.extent);
     if search.too_many {
         let message = format!("more than {CHAINS_MAX} orders match: use a more specific identifier");
@@ -123,13 +131,19 @@ pub fn run(arguments: &TraceArguments, out: &mut impl Write) -> Result<(), Failu
     if search.found.is_empty() {
         result?;
         if from > 1 {
-            return Err(opened.incomplete("no such order", from).into());
+            return Err(replayed.incomplete(&opened, "no such order").into());
         }
         let message = "no such order in the log";
         return Err(Failure::new(ExitCode::CheckFailed, message));
     }
-    if result.is_ok() && from > 1 && !arguments.name.is_complete(&search.found) {
-        result = Err(opened.incomplete("the order is traced only", from));
+    // After a back-out, the orders that began since are the usual subject, also under a name that is reused.
+    let has_whole_chains = search.found.iter().all(|chain| *chain < LIFE_BEFORE);
+    if result.is_ok() && from > 1 && !(has_whole_chains && arguments.name.is_unique()) {
+        if has_whole_chains && replayed.omitted.is_some() {
+            replayed.warn_of_back_out();
+        } else {
+            result = Err(replayed.incomplete(&opened, "the order is traced only"));
+        }
     }
     let printer = Printer {
         chains: search.found,
@@ -138,12 +152,14 @@ pub fn run(arguments: &TraceArguments, out: &mut impl Write) -> Result<(), Failu
         tracker: OrderTracker::default(),
         keys: HashMap::new(),
         matches: HashMap::new(),
+        names: Names::default(),
+        mass_cancels: MassCancels::default(),
         now: Now::default(),
         failure: None,
     };
     // A running node keeps appending. Stop where the search stopped.
     let last = replayed.machine.last_sequence().0;
-    let extent = Extent { until: Some(last), ..arguments.extent };
+    let extent = Extent { until: Some(last), ..extent };
     replay(&opened, &extent, printer)?;
     result.map_err(Failure::from)
 }
@@ -242,6 +258,16 @@ impl LogSink for Search {
         for session in machine.sessions() {
             self.define(session.session.0, session.user);
         }
+        let is_named = |order: &&LiveOrder| match self.name {
+            Name::Key(wanted) | Name::OfUser(_, wanted) => order.key == wanted,
+            Name::Reference(wanted) => order.reference.0 == wanted,
+            Name::ClientOrderId(wanted) => {
+                order.client_order_id.trim_ascii_end() == wanted.as_bytes() || order.long_client_order_id == wanted
+            }
+            Name::Match(_) => false,
+        };
+        let chains = Vec::from_iter(self.tracker.live().filter(is_named).map(|order| order.life));
+        chains.into_iter().for_each(|chain| self.find(chain));
         Ok(())
     }
 }
@@ -251,10 +277,9 @@ impl LogSink for Search {
 struct Now {
     batch: Option<BatchHeader>,
     sequence: u64,
-    /// False before the batch's first record, where timers cause the events.
-    in_record: bool,
-    kind: String,
-    session: u32,
+    /// A copy of the record, as words because records are aligned. It is empty before the batch's first record, where
+    /// timers cause the events.
+    record: Vec<u64>,
     /// The record's chain, if it is a requested one.
     chain: Option<u64>,
 }
@@ -269,6 +294,8 @@ struct Printer<'a, W> {
     keys: HashMap<OrderKey, u64>,
     /// Match numbers of their trades, with the session.
     matches: HashMap<(u32, u64), u64>,
+    names: Names,
+    mass_cancels: MassCancels,
     now: Now,
     failure: Option<Failure>,
 }
@@ -315,7 +342,10 @@ impl<W: Write> Printer<'_, W> {
             object["type"] = "command".into();
             object.to_string()
         } else {
-            line.to_text()
+            let fields = fields_text(record, line.scale, &[]);
+            let user = self.names.participant(record.header().source.session.0).1;
+            let kind = fields::kind_name(record.header().kind);
+            format!("{sequence:>10} {} {kind:<20} {user:<6} {fields}", Utc(batch.timestamp))
         };
         self.print_line(&text);
     }
@@ -326,6 +356,7 @@ impl<W: Write> Printer<'_, W> {
         let scale = order.map(|order| order.scale);
         let open = order.map(|order| ("open", Value::from(order.open.0)));
         let all: fields::Fields = named.iter().cloned().chain(open).collect();
+        let cause = self.cause(chain, event);
         let text = if self.json {
             let object = json!({
                 "type": "event",
@@ -336,45 +367,73 @@ impl<W: Write> Printer<'_, W> {
                 "event": event_name(event),
                 "session": to.session.0,
                 "number": to.number.0,
-                "cause": self.now.in_record.then_some(&self.now.kind),
-                "cause_session": self.now.in_record.then_some(self.now.session),
+                "cause": cause.as_ref().map(|it| fields::kind_name(it.kind)),
+                "cause_session": cause.as_ref().map(|it| it.session),
+                "cause_sequence": cause.as_ref().map(|it| it.sequence),
+                "cause_text": cause.as_ref().map(|it| &it.text),
                 "fields": fields::object(named),
                 "decimal": decimals(all.iter().map(|(name, value)| (name, value)), scale),
                 "order": order.map(|o| json!({ "reference": o.reference.to_string(), "open": o.open.0 })),
             });
             object.to_string()
         } else {
-            self.event_text(timestamp, to, event, &all, scale)
+            self.event_text(to, event, &all, scale, cause)
         };
         self.print_line(&text);
     }
 
-    /// `sequence time → event s<session>#<number> field=value … by cause`
+    /// The record that has caused an event of `chain`. `None` if the passing of time has.
+    fn cause(&self, chain: u64, event: &Event<'_>) -> Option<Cause> {
+        let current = Record::parse(self.now.record.as_bytes()).ok().map(|(record, _)| record);
+        let is_direct =
+            self.now.chain == Some(chain) || current.is_some_and(|it| it.header().kind == Kind::OPERATOR_CANCEL);
+        if let Event::Canceled(canceled) = event
+            && !is_direct
+        {
+            if let Some(cause) = self.mass_cancels.find(chain, canceled.reason) {
+                return Some(cause.clone());
+            }
+            if canceled.reason == CancelReason::Timeout {
+                return None;
+            }
+        }
+        current.map(|record| Cause::of(self.now.sequence, &record, &self.names))
+    }
+
+    /// `sequence time event user field=value … (cause)`
     fn event_text(
         &self,
-        timestamp: u64,
         to: &Delivery,
         event: &Event<'_>,
         named: &fields::Fields,
         scale: Option<Scale>,
+        cause: Option<Cause>,
     ) -> String {
-        let mut line = format!(
-            "{:>10} {}   {:<18} s{}#{}",
-            self.now.sequence,
-            Utc(timestamp),
-            event_name(event),
-            to.session.0,
-            to.number.0
-        );
-        for (name, value) in named {
-            line += &format!(" {}", field(name, value, scale));
+        let time = Utc(self.now.batch.map_or(0, |batch| batch.timestamp));
+        let user = self.names.participant(to.session.0).1;
+        let mut words = vec![format!("{:>10} {time}   {:<18} {user:<6}", self.now.sequence, event_name(event))];
+        for (name, value) in named.iter().filter(|(_, value)| !value.is_null()) {
+            match (*name, value) {
+                ("reason", _) => {
+                    words.push(field(name, &letters::reason(event).map_or(value.clone(), Value::from), None))
+                }
+                ("reason_name", _) => {}
+                ("state", _) => words.push(format!("state={}", if value == "L" { "live" } else { "ended" })),
+                (_, Value::Object(options)) => {
+                    words.extend(options.iter().map(|(name, value)| format!("+{}", field(name, value, scale))));
+                }
+                _ => words.push(field(name, value, scale)),
+            }
         }
-        if !self.now.in_record {
-            line += " by time";
-        } else if self.now.session != to.session.0 {
-            line += &format!(" by {} of s{}", self.now.kind, self.now.session);
+        match cause {
+            None => words.push("(caused by a timer)".to_owned()),
+            // That record is the line above.
+            Some(cause)
+                if self.now.chain.is_some() && (cause.sequence, cause.session) == (self.now.sequence, to.session.0) => {
+            }
+            Some(Cause { sequence, text, .. }) => words.push(format!("(caused by sequence {sequence}: {text})")),
         }
-        line
+        words.join(" ")
     }
 
     fn print_line(&mut self, line: &str) {
@@ -393,19 +452,17 @@ impl<W: Write> EventSink for Printer<'_, W> {
 
     fn defined(&mut self, record: &Record<'_>) {
         self.tracker.defined(record);
+        self.names.defined(record);
     }
 
     fn record(&mut self, sequence: Sequence, record: &Record<'_>) {
         self.tracker.record(sequence.0);
-        let header = record.header();
-        self.now = Now {
-            batch: self.now.batch,
-            sequence: sequence.0,
-            in_record: true,
-            kind: fields::kind_name(header.kind),
-            session: header.source.session.0,
-            chain: self.chain_of(sequence.0, record),
-        };
+        self.now.sequence = sequence.0;
+        self.now.chain = self.chain_of(sequence.0, record);
+        self.now.record.clear();
+        self.now.record.extend(record.bytes().as_chunks().0.iter().map(|word| u64::from_ne_bytes(*word)));
+        let live = self.keys.keys().filter_map(|key| self.tracker.get(key));
+        self.mass_cancels.note(sequence.0, record, live, &self.names);
         if let Some(chain) = self.now.chain {
             self.print_record(chain, sequence.0, record);
         }
@@ -428,6 +485,9 @@ impl<W: Write> EventSink for Printer<'_, W> {
             }
             return self.print_event(order.life, to, &event, Some(order));
         }
+        if matches!(event, Event::Rejected(_)) {
+            self.mass_cancels.forget(self.now.sequence);
+        }
         // The event concerns an order that has ended, or a request without effect.
         let chain = match &event {
             Event::Broken(e) => self.matches.get(&(to.session.0, e.match_number.0)).copied(),
@@ -439,11 +499,16 @@ impl<W: Write> EventSink for Printer<'_, W> {
         }
     }
 
-    fn control(&mut self, _: &Control) {}
+    fn control(&mut self, control: &Control) {
+        if let Control::OperatorResult { sequence, refusal: Some(_), .. } = control {
+            self.mass_cancels.forget(sequence.0);
+        }
+    }
 }
 
 impl<W: Write> LogSink for Printer<'_, W> {
     fn begin(&mut self, machine: &StateMachine) -> Result<(), Failure> {
+        self.names.begin(machine);
         self.tracker.begin(machine);
         let ours = |order: &&LiveOrder| self.chains.contains(&order.life);
         let ours = self.tracker.live().filter(ours);
@@ -453,12 +518,16 @@ impl<W: Write> LogSink for Printer<'_, W> {
 
     fn batch(&mut self, header: &BatchHeader) {
         self.now.batch = Some(*header);
-        self.now.in_record = false;
+        self.now.record.clear();
+        self.now.chain = None;
         // Timer events are printed with the sequence number of the next record.
         self.now.sequence = header.first_sequence;
     }
 
-    fn batch_applied(&mut self, _: &StateMachine) -> Result<(), Failure> {
+    fn batch_applied(&mut self, machine: &StateMachine) -> Result<(), Failure> {
+        if !machine.is_removing_orders() {
+            self.mass_cancels.forget_disconnects();
+        }
         self.failure.take().map_or(Ok(()), Err)
     }
 }

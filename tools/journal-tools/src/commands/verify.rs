@@ -10,7 +10,7 @@ use crate::read::log_end::{self, LogEnd, Outcome};
 use crate::read::progress::Progress;
 use crate::read::walk::{Break, Location, SegmentFile, Visitor, walk};
 use crate::replay::extent::Extent;
-use crate::replay::start;
+use crate::replay::{after_back_out, incomplete, start};
 use clap::Args;
 use lockstep_journal::directory::refuse_unfinished;
 use lockstep_journal::reader::EndReason;
@@ -54,8 +54,11 @@ pub fn run(arguments: &VerifyArguments, out: &mut impl Write) -> Result<(), Fail
     refuse_unfinished(opened.storage.journal()).map_err(|error| directory_fatal(&error))?;
     let mut check = Check::new(&opened);
     check.committed_index = log_end::committed_index(&opened)?;
+    let mut omitted = None;
     if arguments.replay {
-        let begin = start::begin(&opened, &Extent::default())?;
+        let extent;
+        (extent, omitted) = after_back_out(&opened, &Extent::default())?;
+        let begin = start::begin(&opened, &extent)?;
         check.replay_from = begin.tail.index;
         check.replayed_sequence = begin.tail.next_sequence;
         check.replayer = Some(begin.replayer);
@@ -79,12 +82,13 @@ pub fn run(arguments: &VerifyArguments, out: &mut impl Write) -> Result<(), Fail
         check.find(finding);
     }
     check.integrity = integrity;
+    check.has_key = arguments.integrity.key.is_some();
     check.print(&opened, &log_end, arguments.json, out)?;
     out.flush()?;
     check.result(&log_end)?;
     if arguments.replay && check.replay_from > 0 {
         let from = check.replayed_sequence;
-        return Err(opened.incomplete("the replay was verified only", from).into());
+        return Err(incomplete(&opened, "the replay was verified only", from, omitted.as_deref()).into());
     }
     Ok(())
 }
@@ -106,6 +110,7 @@ struct Check {
     /// Sequence of the first applied record.
     replayed_sequence: u64,
     diverged: bool,
+    has_key: bool,
     /// True if the walk stopped at a running node's durable position.
     durable_known: bool,
     meta: lockstep_journal::directory::JournalMeta,
@@ -128,6 +133,7 @@ impl Check {
             committed_index: u64::MAX,
             replayed_sequence: 1,
             diverged: false,
+            has_key: false,
             durable_known: false,
             meta: opened.meta,
             progress: Progress::of_log("verifying", opened),
@@ -241,7 +247,8 @@ impl Check {
         }
         row(out, "snapshots", self.integrity.snapshots)?;
         let seals: u64 = self.integrity.seals.iter().map(|s| s.seal_count).sum();
-        row(out, "seals", seals)?;
+        let unchecked = if self.has_key || seals == 0 { "" } else { " (their signatures need --key)" };
+        row(out, "seals", format!("{seals}{unchecked}"))?;
         for seal in self.integrity.last_seals() {
             row(out, LAST_SEAL, seal)?;
         }

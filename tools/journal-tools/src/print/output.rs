@@ -1,6 +1,8 @@
 //! Standard output of the journal tools. A broken pipe is not an error.
 
 use lockstep_command::output::printed;
+use lockstep_journal::storage::StorageError;
+use lockstep_pipeline::journal::storage_code;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::io::{self, Write};
 use std::time::Duration;
@@ -19,6 +21,10 @@ impl std::fmt::Display for Failure {
             Self::Output(error) => write!(f, "{error}"),
         }
     }
+}
+
+pub fn storage_failure(error: &StorageError) -> Failure {
+    Failure::new(storage_code(error), error.to_string())
 }
 
 impl From<Fatal> for Failure {

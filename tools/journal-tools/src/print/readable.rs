@@ -3,8 +3,9 @@
 //! `fields` has the raw integers, for JSON and comparisons.
 
 use super::fields::word;
+use super::letters;
 use lockstep_api::config::definition::InstrumentFields;
-use lockstep_record::{Direction, Kind, PartTag, Price, Record, ReferenceData, Scale};
+use lockstep_record::{Kind, PartTag, Price, Record, ReferenceData, Scale};
 use lockstep_runtime::notation::utc::Utc;
 use lockstep_runtime::notation::{Decimal, clock_time, duration, escaped, short_price};
 use serde_json::Value;
@@ -12,7 +13,10 @@ use serde_json::Value;
 /// Formats `name=value` in human-readable notation. `scale` is that of the record's instrument, if it is known.
 pub fn field(name: &str, value: &Value, scale: Option<Scale>) -> String {
     let text = scaled(name, value, scale).or_else(|| readable(name, value.as_u64()?));
-    let text = text.or_else(|| spelled(name, value.as_str()?).map(str::to_owned));
+    let text = text.or_else(|| match value.as_str()?.as_bytes() {
+        &[letter] => letters::word(name, letter).map(str::to_owned),
+        _ => None,
+    });
     let text = text.unwrap_or_else(|| escaped(&word(value)).into_owned());
     // The value already has its unit.
     format!("{}={text}", name.strip_suffix("_ms").unwrap_or(name))
@@ -93,17 +97,6 @@ fn scaled(name: &str, value: &Value, scale: Option<Scale>) -> Option<String> {
         },
         _ => return None,
     })
-}
-
-/// The word for a letter.
-fn spelled(name: &str, letter: &str) -> Option<&'static str> {
-    let ("direction", &[letter]) = (name, letter.as_bytes()) else { return None };
-    match Direction::from_u8(letter)? {
-        Direction::Deposit => Some("deposit"),
-        Direction::Withdrawal => Some("withdrawal"),
-        Direction::BookedDebit => Some("booked_debit"),
-        Direction::BookedCredit => Some("booked_credit"),
-    }
 }
 
 fn readable(name: &str, number: u64) -> Option<String> {

@@ -31,6 +31,15 @@ impl<'a> Cursor<'a> {
         Self { opened, reader: reader(opened, tail), tail, in_buffer: false }
     }
 
+    /// Continues after the batch `index`, or at the end of a shorter log.
+    pub fn after_index(opened: &'a OpenedJournal, index: u64) -> Result<Self, Failure> {
+        let found = reader(opened, opened.first_tail()).seek_index(index + 1).map_err(|e| read_fatal(&e))?;
+        let mut cursor = Self::after(opened, *found.tail());
+        // The rest may be only in the log buffer.
+        while cursor.tail.index < index && cursor.next_batch()?.is_some() {}
+        Ok(cursor)
+    }
+
     /// The end of the last returned batch.
     pub fn tail(&self) -> &LogTail {
         &self.tail

@@ -22,7 +22,7 @@ pub const LAST_SEAL: &str = "last seal";
 pub struct SealArguments {
     /// File with the HMAC key of the seals
     #[arg(long, value_name = "FILE")]
-    key: Option<PathBuf>,
+    pub key: Option<PathBuf>,
     /// File with the `last seal` lines of an earlier run; the hash chains must contain them
     #[arg(long, value_name = "FILE")]
     anchors: Option<PathBuf>,

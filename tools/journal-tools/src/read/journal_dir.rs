@@ -37,6 +37,8 @@ pub struct OpenedJournal {
     pub segments: Vec<u64>,
     /// Snapshots in ascending order.
     pub snapshots: Vec<SnapshotEntry>,
+    /// The batches after which a release was backed out, in ascending order.
+    pub floors: Vec<u64>,
     /// Problems of the meta file, the hard state or the log buffer.
     pub findings: Vec<Finding>,
     /// Why the archive that the journal names was not read.
@@ -78,7 +80,10 @@ pub struct SnapshotEntry {
 /// is used, so that a tool run on a copy never reads the original.
 pub fn open(directory: &Path, log_buffer: Option<&Path>) -> Result<OpenedJournal, Failure> {
     let dir = locate(directory)?;
-    let storage = LayeredStorage::new(direct(&dir)?);
+    let mut storage = LayeredStorage::new(direct(&dir)?);
+    if holder(&dir).is_some() {
+        storage = storage.pin().map_err(|error| Failure::new(storage_code(&error), error.to_string()))?;
+    }
     open_storage(dir, storage, log_buffer)
 }
 
@@ -93,7 +98,7 @@ pub fn open_with_archive(
     if wanted.no_archive {
         return Ok(opened);
     }
-    let journal = opened.storage.journal().clone();
+    let journal = opened.storage.clone();
     if let Some(dir) = &wanted.archive {
         let storage = layered(journal, dir, &opened.meta)?;
         return open_storage(opened.directory, storage, log_buffer);
@@ -101,7 +106,7 @@ pub fn open_with_archive(
     if opened.segments.first().is_none_or(|first| *first == 0) {
         return Ok(opened);
     }
-    let noted = archive_location(&journal);
+    let noted = archive_location(journal.journal());
     let noted = noted.map_err(|error| Failure::new(storage_code(&error), error.to_string()))?;
     let Some(dir) = noted else {
         return Ok(opened);
@@ -120,7 +125,7 @@ fn direct(directory: &Path) -> Result<DirectStorage, Failure> {
 }
 
 /// The journal together with an archive, which must belong to it.
-fn layered(journal: DirectStorage, directory: &Path, meta: &JournalMeta) -> Result<LayeredStorage, Failure> {
+fn layered(journal: LayeredStorage, directory: &Path, meta: &JournalMeta) -> Result<LayeredStorage, Failure> {
     let wrong = |message: String| {
         let message = format!("archive {}: {message}", directory.display());
         Failure::new(ExitCode::CheckFailed, message)
@@ -137,7 +142,7 @@ fn layered(journal: DirectStorage, directory: &Path, meta: &JournalMeta) -> Resu
     let bytes = archive.content(first.kind, first.number);
     let bytes = bytes.map_err(|error| wrong(error.to_string()))?;
     match SegmentHeader::decode(&bytes) {
-        Ok(header) if header.cluster_id == meta.cluster_id => Ok(LayeredStorage::with_archive(journal, archive)),
+        Ok(header) if header.cluster_id == meta.cluster_id => Ok(journal.and_archive(archive)),
         Ok(header) => Err(wrong(format!("it belongs to cluster {}", header.cluster_id))),
         Err(error) => Err(wrong(format!("segment {}: {error}", first.number))),
     }
@@ -154,6 +159,7 @@ fn open_storage(
     let hard_state = hard_state(&storage, &meta, &segments, &mut findings)?;
     let holder = holder(&directory);
     let snapshots = snapshots(&storage)?;
+    let floors = snapshot::floors(&storage).map_err(|error| Failure::new(storage_code(&error), error.to_string()))?;
     let mut opened = OpenedJournal {
         directory,
         storage,
@@ -164,6 +170,7 @@ fn open_storage(
         holder,
         segments,
         snapshots,
+        floors,
         findings,
         archive_error: None,
     };

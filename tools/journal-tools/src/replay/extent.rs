@@ -9,7 +9,8 @@ pub struct Extent {
     /// Stop after this sequence number, even in the middle of a batch
     #[arg(long, value_name = "SEQ")]
     pub until: Option<u64>,
-    /// Stop after the last batch at or before this time: UTC as 2026-01-02T09:30:00.5Z, or ns since the Unix epoch
+    /// Stop after the last batch at or before this time: 2026-01-02T09:30:00.5Z, 2026-01-02T10:30+01:00, or ns since
+    /// the Unix epoch
     #[arg(long, value_name = "TIME", value_parser = utc::parse)]
     pub until_time: Option<Utc>,
     /// Stop after this batch.
@@ -18,11 +19,14 @@ pub struct Extent {
     /// Also apply the tail of a cluster node's log that is not known to be committed.
     #[arg(skip)]
     pub with_uncommitted: bool,
+    /// The caller needs the records after this sequence, so the replay does not begin at a later back-out.
+    #[arg(skip)]
+    pub needed_after: Option<u64>,
     /// Ignore batches that are only in the log buffer
     #[arg(long)]
     pub segments_only: bool,
     /// Start from the snapshot with this batch index [default: the start of the log, or the oldest usable snapshot if
-    /// the log was trimmed]
+    /// the log was trimmed, or the last back-out of a release that this binary replays differently]
     #[arg(long, value_name = "INDEX")]
     pub from_snapshot: Option<u64>,
 }

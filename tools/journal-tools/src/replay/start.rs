@@ -1,4 +1,4 @@
-//! Decides where a replay begins: at the beginning of the log, or after a snapshot.
+//! Decides where a replay begins: at the beginning of the log, or after a snapshot. Every tool uses this one rule.
 
 use super::extent::Extent;
 use crate::print::output::Failure;
@@ -20,7 +20,8 @@ pub struct Begin {
     pub checkpoint: Checkpoint,
 }
 
-/// Like [`begin_at`], excluding the records that an operator has skipped.
+/// Where the replay begins, excluding the records that an operator has skipped. It does not look for back-outs:
+/// [`super::after_back_out`] does.
 pub fn begin(opened: &OpenedJournal, extent: &Extent) -> Result<Begin, Failure> {
     let begin = begin_at(opened, extent)?;
     Ok(Begin { replayer: begin.replayer.excluding(Exclusions::read(&opened.storage)?), ..begin })
@@ -107,8 +108,9 @@ pub fn newest_snapshot(
 }
 
 /// Returns whether the snapshot contains nothing after the requested end.
-fn is_within(info: &SnapshotInfo, extent: &Extent) -> bool {
-    extent.until.is_none_or(|until| info.tail.next_sequence <= until.saturating_add(1))
+pub fn is_within(info: &SnapshotInfo, extent: &Extent) -> bool {
+    extent.until_index.is_none_or(|until| info.tail.index <= until)
+        && extent.until.is_none_or(|until| info.tail.next_sequence <= until.saturating_add(1))
         && extent.until_time.is_none_or(|until| Utc(info.tail.timestamp) <= until)
 }
 

@@ -6,6 +6,7 @@ use lockstep_core::StateMachine;
 use lockstep_harness::child::WithDeadline;
 use lockstep_harness::flow::Instrument;
 use lockstep_harness::model::options::SymbolOptions;
+use lockstep_journal::archive::{Archive, ContinuousBackup, set_archive_location};
 use lockstep_journal::directory::{JournalMeta, read_meta};
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
@@ -224,6 +225,17 @@ impl ClosedJournal {
             serde_json::from_str(&output.out).unwrap_or_else(|error| panic!("{error}: {} {}", output.out, output.err));
         (output.code, value)
     }
+}
+
+/// Makes a continuous backup of the whole log, and returns its path.
+pub fn back_up(fixture: &ClosedJournal) -> PathBuf {
+    let batches = fixture.batches();
+    let path = fixture.directory.path().join("backup");
+    let (journal, archive) = (DirectStorage::open(&fixture.journal()).unwrap(), DirectStorage::create(&path).unwrap());
+    set_archive_location(&journal, &archive).unwrap();
+    let mut backup = ContinuousBackup::new(&journal, &fixture.meta(), Archive::open(archive).unwrap());
+    while backup.step(batches.last().unwrap().header.index).unwrap().has_more {}
+    path
 }
 
 /// Changes a batch and recomputes its checksums, as a node with a software bug would write it.

@@ -80,5 +80,7 @@ impl LogSink for Breaks {
 
 pub fn broken_trades(opened: &OpenedJournal, extent: &Extent, selection: Selection) -> Result<Broken, Failure> {
     let breaks = Breaks { selection, ..Breaks::default() };
-    Ok(replay(opened, extent, breaks)?.1.broken)
+    let (replayed, breaks) = replay(opened, extent, breaks)?;
+    replayed.check_binary()?;
+    Ok(breaks.broken)
 }

@@ -160,12 +160,18 @@ pub fn run(arguments: &ExportArguments, out: &mut impl Write) -> Result<(), Fail
         }
         let feed = feed::new(selection, &arguments.out);
         let (replayed, feed) = replay(&opened, &extent, feed)?;
+        replayed.check_binary()?;
         (replayed, feed::report(&feed), feed::finish(feed)?)
     } else {
         let writers = writers(arguments)?;
-        let broken = broken::broken_trades(&opened, &extent, selection)?;
+        let has_trades = writers.iter().any(|(table, _)| matches!(table, Table::Trades | Table::Executions));
+        let broken = if has_trades { broken::broken_trades(&opened, &extent, selection)? } else { Default::default() };
         let rows = rows::Rows::new(writers, broken, selection);
-        let (replayed, rows) = replay(&opened, &extent, rows)?;
+        let (replayed, mut rows) = replay(&opened, &extent, rows)?;
+        replayed.check_binary()?;
+        if replayed.stopped.is_none() {
+            rows.begin_without_records(&replayed.machine);
+        }
         (replayed, rows.report(), rows.finish()?)
     };
     if !written.is_empty() {
@@ -232,7 +238,7 @@ fn print(
             row(out, file.name, text)?;
         }
         if let Value::Object(more) = more {
-            for (name, value) in more {
+            for (name, value) in more.iter().filter(|(_, value)| !value.is_null()) {
                 row(out, name, crate::print::fields::word(value))?;
             }
         }

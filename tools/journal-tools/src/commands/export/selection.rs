@@ -5,6 +5,7 @@
 
 use crate::print::output::Failure;
 use crate::read::journal_dir::OpenedJournal;
+use crate::replay::back_out::BackOut;
 use crate::replay::extent::Extent;
 use crate::replay::replay;
 use crate::replay::start::{from_snapshot, newest_snapshot};
@@ -22,7 +23,7 @@ pub struct Selection {
     /// 20261217B [default: all; for ITCH without --from-time, the last day]
     #[arg(long = "day", value_name = "DAYS|SESSION", value_parser = parse_days)]
     pub days: Option<Days>,
-    /// Earliest time: UTC as 2026-01-02T09:30:00.5Z, or ns since the Unix epoch
+    /// Earliest time: 2026-01-02T09:30:00.5Z, 2026-01-02T10:30+01:00, or ns since the Unix epoch
     #[arg(long, value_name = "TIME", value_parser = utc::parse)]
     pub from_time: Option<Utc>,
 }
@@ -98,12 +99,14 @@ impl Selection {
     }
 
     /// Begins `extent` at the newest snapshot before the selection. Also returns the first sequence number that can be
-    /// replayed, if selected records may precede it.
+    /// replayed, if selected records may precede it. An export never omits the records before a back-out by itself.
     pub fn start(&self, opened: &OpenedJournal, extent: &Extent) -> Result<(Extent, Option<u64>), Failure> {
+        let extent = &Extent { needed_after: Some(0), ..*extent };
         let precedes = |machine: &StateMachine| self.begins_after(&Day::of(machine), machine.last_timestamp().0);
         if let Some(index) = extent.from_snapshot {
             let begin = from_snapshot(opened, index);
-            if self.is_set() && begin.is_ok_and(|begin| !precedes(&begin.replayer.machine)) {
+            let is_back_out = BackOut::all(opened).iter().any(|it| it.index() == index);
+            if self.is_set() && !is_back_out && begin.is_ok_and(|begin| !precedes(&begin.replayer.machine)) {
                 let message = format!(
                     "--from-snapshot {index}: the snapshot is not before the selected days and times; omit the option"
                 );

@@ -3,10 +3,10 @@
 //! Those records may follow a gap, so they cannot be replayed: the list has requests and commands, but not their
 //! responses.
 
-use super::words::{AUTOMATIC_KINDS, Names, Parties};
 use crate::print::fields;
 use crate::print::output::Failure;
 use crate::print::record_line::record_decimals;
+use crate::print::words::{AUTOMATIC_KINDS, Names, Parties};
 use crate::read::journal_dir::OpenedJournal;
 use crate::replay::extent::Extent;
 use crate::replay::replay;

@@ -14,7 +14,7 @@ use crate::print::output::Failure;
 use crate::read::journal_dir::{self, ArchiveArguments, OpenedJournal};
 use crate::replay::extent::Extent;
 use crate::replay::start;
-use crate::replay::{LogSink, replay};
+use crate::replay::{LogSink, after_back_out, replay};
 use change::Wanted;
 pub use change::{InvalidSetting, parse_setting};
 use clap::Args;
@@ -41,7 +41,8 @@ pub struct RehearseArguments {
     /// Set it for this instrument only
     #[arg(long)]
     symbol: Option<String>,
-    /// Earliest time: UTC as 2026-01-02T09:30:00.5Z, or ns since the Unix epoch [default: the feature's last change]
+    /// Earliest time: 2026-01-02T09:30:00.5Z, 2026-01-02T10:30+01:00, or ns since the Unix epoch [default: the
+    /// feature's last change]
     #[arg(long, value_name = "TIME", value_parser = utc::parse, conflicts_with = "from_snapshot")]
     from_time: Option<Utc>,
     #[command(flatten)]
@@ -59,11 +60,13 @@ pub fn run(
     let wanted = Wanted::new(arguments)?;
     let feature = wanted.feature;
     let opened = journal_dir::open_with_archive(directory, None, &arguments.archive)?;
-    let extent = extent(&opened, arguments)?;
+    let (extent, omitted) = after_back_out(&opened, &extent(&opened, arguments)?)?;
     let (mut end, changes) =
         replay(&opened, &extent, LastChanges { feature: feature.number, ..LastChanges::default() })?;
     end.result(&extent)?;
     end.warn_of_torn_tail();
+    end.omitted = omitted;
+    end.warn_of_back_out();
     let change = wanted.validate(&mut end.machine);
     let last_change = changes.affecting(change.as_ref().map_or(InstrumentId(0), |change| change.instrument));
     let refused = |reason: String| {
@@ -121,7 +124,7 @@ fn extent(opened: &OpenedJournal, arguments: &RehearseArguments) -> Result<Exten
         );
         return Err(opened.incomplete(&message, first.next_sequence).into());
     }
-    Ok(Extent { from_snapshot, ..extent })
+    Ok(Extent { from_snapshot, needed_after: Some(0), ..extent })
 }
 
 /// A batch of the log.

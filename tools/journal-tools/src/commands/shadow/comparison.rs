@@ -3,6 +3,7 @@
 //! The node's rings hold only recent batches, advance independently, and omit some batches. So samples are queued until
 //! the replay reaches them, and the replay never passes the slowest ring. Every batch in a ring is committed.
 
+use super::REMEDY;
 use super::days::PastDays;
 use super::report::{Compared, Coverage, Report, title};
 use lockstep_core::Capacity;
@@ -249,7 +250,7 @@ impl Comparison {
             if own != expected {
                 let what = format!(
                     "the {} differs after batch {index}: release {} has {expected:016x}, and this binary {own:016x}. \
-                     The difference arose after batch {}. Do not install this binary; keep the journal, and report it",
+                     The difference arose after batch {}. {REMEDY}",
                     title(name(kind)),
                     self.releases.join(", "),
                     check.last_index.max(self.from_index),

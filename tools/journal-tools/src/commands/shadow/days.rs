@@ -2,6 +2,7 @@
 //!
 //! Only data with a valid CRC can show a difference. So a damaged or expired file is never taken for a wrong binary.
 
+use super::REMEDY;
 use super::report::Days;
 use lockstep_journal::storage::DirectStorage;
 use lockstep_journal::stream::{DayEnd, StreamDay, StreamMark, StreamMarks, StreamScan};
@@ -122,9 +123,7 @@ fn difference(day: StreamDay, session: u32, sent: StreamMark, replayed: StreamMa
     let describe =
         |it: StreamMark| format!("{} messages, {} bytes, checksum {:08x}", it.packets, it.bytes, it.checksum);
     let what = format!(
-        "the OUCH stream of session {session} differs on day {}: the node has recorded {}, and this binary has {}. Do not install \
-         this binary; keep the journal, and report it. Only if a release that is known to be wrong wrote that day, take a \
-         snapshot and exclude the day with --history",
+        "the OUCH stream of session {session} differs on day {}: the node has recorded {}, and this binary has {}. {REMEDY}",
         day.directory(),
         describe(sent),
         describe(replayed),

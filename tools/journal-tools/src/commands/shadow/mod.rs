@@ -28,6 +28,10 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+/// Ends the error for a difference. Only the operator can know which of the two releases is right.
+const REMEDY: &str = "Do not install this binary; keep the journal, and report it. Only if this binary is known to fix a \
+    fault in the running release's matching, switch all nodes at once: run `lockstep rollback THIS_BINARY` on every host, or \
+    with the package `lockstep-release rollback RELEASE` (docs/how-to/wrong-release.md)";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// How long the end of the comparison waits without progress, for a batch or for a checksum.

@@ -133,16 +133,29 @@ impl Rows {
 
     /// Summary figures, printed with the list of files.
     pub fn report(&self) -> Value {
+        let has_trades = self.out.wants(Table::Trades) || self.out.wants(Table::Executions);
         json!({
             "matches_with_one_side": self.pending_sides.len(),
-            "broken_trades": self.broken.len(),
+            "broken_trades": has_trades.then_some(self.broken.len()),
         })
+    }
+
+    /// Writes the opening rows of a range of time in which the log has no batch. `machine` is the state before it.
+    pub fn begin_without_records(&mut self, machine: &StateMachine) {
+        if let Some(from) = self.out.selection.from_time {
+            self.location.timestamp = self.location.timestamp.max(from.0);
+            self.begin_if_selected();
+            self.definitions.end_batch(machine, &mut self.out);
+        }
     }
 
     /// Finishes the files. There are none if the selected days are not in the log.
     pub fn finish(self) -> Result<Vec<Written>, Failure> {
         if !self.has_begun && self.out.selection.days.is_some() {
             return Ok(Vec::new());
+        }
+        if let Some(failure) = self.out.failure {
+            return Err(failure);
         }
         let writers = self.out.writers.into_iter().flatten();
         writers.map(|writer| writer.finish()).collect()

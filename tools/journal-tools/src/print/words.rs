@@ -1,7 +1,8 @@
-//! Lost messages and commands in words, with names instead of ids.
+//! Messages and commands in words, with names instead of ids.
 
 use crate::print::event_fields::{event_fields, event_name, event_user_ref};
 use crate::print::fields::{self, trimmed};
+use crate::print::letters;
 use crate::print::readable::{field, is_market};
 use crate::print::record_line::{fields_text, value_of_feature};
 use lockstep_api::admin::protocol::{FEE_ACCOUNT, IdOrName};
@@ -9,6 +10,7 @@ use lockstep_api::config::values::api_key::KeyMark;
 use lockstep_command::reasons::{cancel_reason, reject_reason};
 use lockstep_core::{Feature, StateMachine};
 use lockstep_feed::order_tracker::LiveOrder;
+use lockstep_pipeline::timeline;
 use lockstep_record::codes::{entry_state, scope, trading_state};
 use lockstep_record::command::{
     ActivateFeature, CancelTransfer, DefineFirm, DefineInstrument, DefineSession, OperatorMassCancel, RevertFeature,
@@ -17,11 +19,14 @@ use lockstep_record::command::{
 use lockstep_record::event::{Event, SystemEventCode};
 use lockstep_record::ouch::side;
 use lockstep_record::{Body, Direction, FirmId, Kind, PartTag, Price, Quantity, Record, Scale, TransferTerms};
-use lockstep_runtime::notation::Decimal;
+use lockstep_runtime::notation::{Decimal, escaped};
 use std::collections::HashMap;
 
 /// Kinds that nodes write automatically, without an operator's intent.
 pub const AUTOMATIC_KINDS: [Kind; 3] = [Kind::HANDOVER, Kind::SET_MEMBERS, Kind::REPORT_MEMBER];
+
+/// The parts that say who has sent a command.
+pub const SIGNATURE: [PartTag; 3] = [PartTag::OPERATOR, PartTag::OPERATOR_REQUEST, PartTag::IDEMPOTENCY_KEY];
 
 /// The codes of the firms that a message or a request concerns.
 pub struct Parties {
@@ -96,6 +101,13 @@ impl Names {
         (self.firm_code(FirmId(firm)), user)
     }
 
+    /// The code of the firm for which an order trades.
+    pub fn firm_of(&self, order: &LiveOrder) -> String {
+        Some(trimmed(&order.firm))
+            .filter(|code| !code.is_empty())
+            .unwrap_or_else(|| self.participant(order.key.session).0)
+    }
+
     /// `None` unless `noun` is a firm, session or instrument, and one has this id.
     fn find(&self, noun: &str, id: u32) -> Option<&String> {
         match noun {
@@ -136,6 +148,34 @@ impl Names {
         format!("{kind} {}", words.join(" ")).trim_end().to_owned()
     }
 
+    /// A record that an operator, a wallet or the schedule has written, with its author. `None` for any other record,
+    /// and for those that nodes write by themselves.
+    pub fn signed_command(&self, record: &Record<'_>, scale: Option<Scale>) -> Option<String> {
+        let by = record.parts().find(PartTag::OPERATOR).filter(|by| by.value != timeline::IDENTITY.as_bytes())?;
+        if AUTOMATIC_KINDS.contains(&record.header().kind) {
+            return None;
+        }
+        let command = self.command(record, scale, &SIGNATURE);
+        Some(format!("{command}, by \"{}\"", escaped(&String::from_utf8_lossy(by.value))))
+    }
+
+    /// Any record: a command as [`Self::signed_command`] has it, and otherwise its kind, its sender and its fields.
+    pub fn record(&self, record: &Record<'_>, scale: Option<Scale>) -> String {
+        self.signed_command(record, scale).unwrap_or_else(|| {
+            format!("{} {}", self.request(record), fields_text(record, scale, &SIGNATURE)).trim_end().to_owned()
+        })
+    }
+
+    /// A record's kind, and the user whose session has sent it.
+    pub fn request(&self, record: &Record<'_>) -> String {
+        let header = record.header();
+        let kind = fields::kind_name(header.kind);
+        match header.source.session.0 {
+            0 => kind,
+            session => format!("{kind} of {}", self.name("session", session)),
+        }
+    }
+
     fn transfer(&self, record: &Record<'_>) -> Option<String> {
         let account =
             |firm: FirmId| if firm == FirmId::FEES { FEE_ACCOUNT.to_owned() } else { self.name("firm", firm.0) };
@@ -165,7 +205,7 @@ impl Names {
         let ids = ids.into_iter().map(|(noun, id)| (noun, id.to_native())).filter(|(_, id)| *id != 0);
         let mut filters: Vec<_> = ids.map(|(noun, id)| format!("{noun} {}", self.name(noun, id))).collect();
         filters.extend((it.by_group != 0).then(|| format!("group {}", it.group_id.to_native())));
-        filters.extend((it.side != 0).then(|| format!("side {}", it.side.escape_ascii())));
+        filters.extend(letters::word("side", it.side).map(|side| format!("side {side}")));
         Some(format!(
             "mass cancel for {}",
             if filters.is_empty() { "the venue".to_owned() } else { filters.join(", ") }
@@ -272,7 +312,7 @@ pub fn message(event: &Event<'_>, order: Option<&LiveOrder>) -> String {
 }
 
 /// `buy 100 AAPL at 101.25`
-fn terms(order: &LiveOrder, quantity: Quantity, price: Price) -> String {
+pub fn terms(order: &LiveOrder, quantity: Quantity, price: Price) -> String {
     let side = if order.side == side::BUY { "buy" } else { "sell" };
     let quantity = Decimal::quantity(i128::from(quantity), order.scale).trimmed();
     let price = if is_market(price, Some(order.scale)) {

@@ -29,6 +29,7 @@ def stop(machine, pid):
 def check_upgrade(machine, newer, pid):
     install, activate, rollback = guide("Upgrade and roll back")
     first = machine.release("active")
+    rollback = rollback.replace("RELEASE", first.split("/")[-2])
     with check("an upgrade leaves the running node and the active release alone"):
         machine.receive(newer)
         assert "not active yet" in machine.run(install)
@@ -40,9 +41,10 @@ def check_upgrade(machine, newer, pid):
         assert machine.release("active") == first
         machine.run("cat good.toml >/etc/lockstep/venue.toml")
     with check("activate and rollback can be repeated, and keep both binaries"):
-        machine.run(rollback, code=1)
+        assert "name the release" in machine.run("lockstep-release rollback", code=2)
+        assert "no release 0.0.1" in machine.run("lockstep-release rollback 0.0.1", code=1)
         machine.run(activate * 2)
-        assert (machine.release("active"), machine.release("previous")) == (machine.release("latest"), first)
+        assert (machine.release("active"), machine.release("other")) == (machine.release("latest"), first)
         machine.run(rollback * 2)
         assert machine.run("readlink /usr/bin/lockstep") == first != machine.release("latest")
 
@@ -88,7 +90,7 @@ def check_tarball(machine, tarball):
         stop(machine, pid)
     with check("a binary that was installed by hand stays available for a rollback"):
         machine.run("cp /usr/local/bin/lockstep manual; echo manual >>manual; cp --remove-destination manual /usr/local/bin/lockstep")
-        machine.run("lockstep-release activate; lockstep-release rollback; cmp manual /usr/local/bin/lockstep")
+        machine.run("lockstep-release activate; lockstep-release rollback ./manual; cmp manual /usr/local/bin/lockstep")
 
 
 def main(packages, scratch):

@@ -212,6 +212,7 @@ def check_sandbox(machine):
 def check_upgrade(machine, newer):
     install, activate, rollback = guide("Upgrade and roll back")
     old = executable(machine)
+    rollback = rollback.replace("RELEASE", old.split("/")[-2])
     with check("an upgrade restarts nothing; kill -9 loses nothing and restarts the same release"):
         pids = [unit(machine, "MainPID", service) for service in UNITS]
         machine.receive(newer)
@@ -246,17 +247,22 @@ def check_restart(machine):
         assert "passed" in machine.run("lockstep-release upgrade --allow-downtime --duration 0s --dry-run")
         assert node_executable(machine) == machine.release("active") == old
     with check("`lockstep-release upgrade` changes the binary, which feeds the watchdog and is not restarted again"):
-        assert "passed" in machine.run("lockstep-release upgrade --allow-downtime")
+        # Regression: a lost terminal ended the script, and the link kept the old release although the node did not.
+        machine.run("setsid lockstep-release upgrade --allow-downtime >upgrade.log 2>&1 & echo $! >upgrade.pid")
+        wait_until("the shadow has passed", lambda: "passed" in machine.run("cat upgrade.log"))
+        machine.run("kill -HUP -- -$(cat upgrade.pid)")
+        wait_until("the script has ended", lambda: machine.attempt("pgrep -f '[l]ockstep-release upgrade'").returncode != 0)
+        assert machine.release("active") == machine.release("latest")
         assert "passed" not in machine.run("lockstep-release upgrade")
         time.sleep(watchdog + 5)
         assert node_executable(machine) == machine.release("latest") == machine.release("active") != old
         assert [unit(machine, name) for name in ["MainPID", "NRestarts", "ActiveState"]] == [pid, restarts, "active"]
-        machine.run("lockstep-release rollback")
+        machine.run(machine.rollback_to(old))
         assert node_executable(machine) == old and "70.17" in machine.admin("show book AAPL")
     with check("a release that was backed out does not run again without an upgrade"):
         assert "was backed out" in machine.run("lockstep-release activate", code=1)
         assert node_executable(machine) == old
-        machine.run("lockstep-release rollback")
+        machine.run(machine.rollback_to(old))
 
 
 def check_skipped_release(machine):
@@ -270,7 +276,7 @@ def check_skipped_release(machine):
         services = " ".join(UNITS)
         machine.run(f"systemctl stop {services}; lockstep-release activate")
         assert machine.release("active") == machine.release("latest") != active
-        machine.run(f"lockstep-release rollback; systemctl start {services}")
+        machine.run(f"{machine.rollback_to(active)}systemctl start {services}")
 
 
 def check_failures(machine):
@@ -286,7 +292,7 @@ def check_failures(machine):
         assert (unit(machine, "ExecMainStatus"), unit(machine, "NRestarts")) == ("10", "0")
         machine.run(f"cat good.toml >{CONFIG}")
     with check("a rollback starts a node that has failed"):
-        machine.run("lockstep-release rollback")
+        machine.run(machine.rollback_to(machine.release("active")))
         assert unit(machine, "ActiveState") == "active"
     with check("an option can be passed to one start"):
         machine.run(*guide("Pass an option to one start"))

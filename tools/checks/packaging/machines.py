@@ -196,8 +196,12 @@ class Machine:
         return result.stdout if result.returncode == 0 else ""
 
     def release(self, name):
-        """The path of the active, the latest or the previous binary."""
+        """The path of the active or the latest binary, or of the first other one."""
         return re.search(rf"(?m)^{name} .* (\S+)$", self.run("lockstep-release show"))[1]
+
+    def rollback_to(self, path):
+        """The command that goes to the release with this binary."""
+        return f"lockstep-release rollback {path.split('/')[-2]}\n"
 
     def fingerprint(self):
         """Owner, mode and hash of the venue's data and configuration."""

@@ -164,12 +164,16 @@ impl VenueProcess {
 
     /// [`Self::wait_listening`] for a process that is known to start slowly.
     pub fn wait_listening_for(&mut self, limit: Duration) -> Result<(), VenueError> {
+        (self.address, self.driver) = self.wait_for_line(limit, listening)?;
+        Ok(())
+    }
+
+    /// Waits for the line with which the process announces that it listens, and returns what `parse` makes of it.
+    pub fn wait_for_line<T>(&mut self, limit: Duration, parse: impl Fn(&str) -> Option<T>) -> Result<T, VenueError> {
         let until = Instant::now() + limit;
         loop {
-            if let Some((address, driver)) = self.lines().iter().find_map(|l| listening(l)) {
-                self.address = address;
-                self.driver = driver;
-                return Ok(());
+            if let Some(parsed) = self.lines().iter().find_map(|line| parse(line)) {
+                return Ok(parsed);
             }
             if let Some(status) = self.child.try_wait()? {
                 return Err(VenueError::Ended { status, log: self.log_tail() });

@@ -41,7 +41,8 @@ pub mod transfer_kind {
     pub const PAID: u8 = b'P';
     /// The amount was received from another account.
     pub const RECEIVED: u8 = b'R';
-    /// An operator has corrected the balance, because the ledger did not add up. No money has entered or left the venue.
+    /// An operator has corrected the balance, because the ledger did not add up. No money has entered or left the
+    /// venue.
     pub const BOOKED: u8 = b'B';
 }
 

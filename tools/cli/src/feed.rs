@@ -165,7 +165,8 @@ fn serve(arguments: &FeedArguments, state_file: Option<&Path>) -> Result<(), Fat
         must_be_live: arguments.successor && directory.as_ref().is_some_and(is_any_live),
     };
     let trading = addresses.get(1).map_or(String::new(), |address| format!(", trading on {address}"));
-    drain::run(feed, listeners, directory.as_ref(), &format!("listening on {}{trading}", addresses[0]))
+    let gateways = feed.trading.as_ref().map(Trading::gateways);
+    drain::run(feed, gateways, listeners, directory.as_ref(), &format!("listening on {}{trading}", addresses[0]))
 }
 
 /// The trading API's configuration file, or `None` if the API is not to be served.

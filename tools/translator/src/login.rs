@@ -11,7 +11,7 @@ use lockstep_wire::soup::{
     RETAINED_SESSIONS, RetainedSession, ServerInput, encode_unsequenced, reject_code,
 };
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
@@ -109,6 +109,16 @@ pub struct QueryResponse {
 impl Gateways {
     pub fn new(addresses: AddressList, proxy_source: Option<IpAddr>) -> Self {
         Self { addresses, proxy_source, preferred: AtomicUsize::new(0) }
+    }
+
+    /// Blocks until the leader has answered a login through one of the gateways, or `time_max` has passed. The user is
+    /// one that no venue is likely to have, so the answer is a reject, and counts as one failed login of this host.
+    pub fn probe(&self, time_max: Duration) -> Result<(), Box<dyn std::error::Error>> {
+        let login = Login::new("~PROBE", "none", 0)?;
+        let client = Principal { login, address: (Ipv4Addr::LOCALHOST, 1).into() };
+        let attempt = |route: Route| async move { route.open(CURRENT_SESSION, 0).await.map(|_| Ok(())) };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        Ok(runtime.block_on(self.try_each(client, time_max, attempt, |_| ()))?)
     }
 
     /// Runs `attempt` on the gateways in turn until one has a result, or `time_max` has passed. `warn` gets each

@@ -31,8 +31,8 @@ pub struct Capacity {
     /// Makes the order rule accept every order. Only tests set this field, to model a release that matches differently
     /// once an order rule is deployed. A release build ignores it.
     pub ignores_order_rule: bool,
-    /// Makes a payment between accounts credit the payee without debiting the payer. Only tests set this field, to model
-    /// a release that invents money. A release build ignores it.
+    /// Makes a payment between accounts credit the payee without debiting the payer. Only tests set this field, to
+    /// model a release that invents money. A release build ignores it.
     pub forgets_debit: bool,
     /// `None`: the tables of orders and levels are allocated for the venue's limits. Otherwise they start with space
     /// for this many live orders, and [`reserve_orders`](crate::StateMachine::reserve_orders) must precede each batch.

@@ -184,6 +184,7 @@ impl LoginCache {
         let now_s = self.now_s();
         let cached = self.table().entries.get(&credential.session).copied();
         match cached {
+            Some(_) if lockstep_runtime::injected::has("accepts-any-password") => Lookup::Hit,
             Some(cached) if equal(&cached.mac, &mac) && now_s.abs_diff(cached.used_s) < AGE_MAX_S => {
                 if cached.network == network_of(address) { Lookup::HitFromUsualNetwork } else { Lookup::Hit }
             }

@@ -13,6 +13,7 @@ use lockstep_runtime::host_port::HostPort;
 use lockstep_runtime::platform::ThisMachine;
 use lockstep_runtime::process::signals;
 use lockstep_service::tls::TlsError;
+use lockstep_translator::login::Gateways;
 use operator::FixCommand;
 use std::io;
 use std::net::TcpListener;
@@ -102,12 +103,13 @@ fn serve(arguments: &FixArguments, mut config: Config, gateways: &[HostPort]) ->
     let (listeners, addresses) = Listeners::open(arguments.successor, &settings, lockstep_fix::listen)?;
     let directory = Arc::new(Directory::create(&config.state_file)?);
     let peers = Arc::clone(&directory);
+    let route = Gateways::new(gateways.clone(), config.proxy_source);
     let server = Server::start(config, gateways, Box::new(move || operator::draining_metrics(&peers)));
     let server = server.map_err(|error| fatal(&error))?;
     if let Some(address) = addresses.get(1) {
         event_log::print(&format!("fix: metrics on {address}"));
     }
-    drain::run(server, listeners, Some(&directory), &format!("fix: listening on {}", addresses[0]))
+    drain::run(server, Some(route), listeners, Some(&directory), &format!("fix: listening on {}", addresses[0]))
 }
 
 impl Service for Server {

@@ -33,7 +33,7 @@ pub enum FixCommand {
     /// Start a new process for new logons, without disconnecting a client
     ///
     /// It reads the configuration and the certificate again. The old process keeps its connections, and ends with the
-    /// last. If the new one fails to start, nothing changes.
+    /// last. If the new one fails to start, or only the old one reaches the venue, nothing changes.
     Upgrade(UpgradeArguments),
     /// Log a client out; it may log on again, and cancel-on-disconnect applies
     Disconnect(UserArgument),

@@ -3,6 +3,7 @@
 pub mod upgrade;
 
 use crate::config_file::ConfigFile;
+use crate::upgrade::self_test;
 use clap::{Args, Subcommand};
 use lockstep_api::config::GatewayConfig;
 use lockstep_gateway_process::{self as gateway, Control, Host, Predecessor, Start};
@@ -66,7 +67,9 @@ fn serve(arguments: &GatewayArguments, predecessor: Option<&Predecessor>) -> Res
     }
     match predecessor {
         None => gateway::refuse_second_start(&config)?,
-        Some(predecessor) if predecessor.has_other_binary() => drop(crate::upgrade::self_test::run()?),
+        Some(predecessor) if predecessor.has_other_binary() => {
+            self_test::run(self_test::Scope::NodeAndGateway)?;
+        }
         Some(_) => {}
     }
     // After a rollback, the kernel has named the process after /proc/self/exe.

@@ -55,7 +55,7 @@ pub fn run(arguments: &ShadowArguments) -> Result<(), Fatal> {
 fn shadow(arguments: &ShadowArguments) -> Result<Report, Fatal> {
     let config = arguments.config.load()?;
     crate::journal::commands::shadow::yield_to_node(&config);
-    let requests = self_test::run()?;
+    let requests = self_test::run(self_test::Scope::WithTranslators)?;
     let Passed { mut report, shadow, process } = compare(&config, &arguments.options)?;
     let io = |error: &dyn Error| {
         Fatal::new(ExitCode::Io, format!("cannot write a snapshot for the running release: {error}"))

@@ -419,6 +419,7 @@ impl Orders {
 
 /// Cancels the whole order with this UserRefIdx × 2^32 + UserRefNum.
 pub fn send_cancel(user_ref: u64, out: &mut Output) {
+    let user_ref = user_ref + u64::from(lockstep_runtime::injected::has("fix-cancels-another-order"));
     let channel = (user_ref >> 32) as u8;
     let number = user_ref as u32;
     if channel == 0 {

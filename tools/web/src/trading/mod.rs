@@ -55,6 +55,7 @@ use lockstep_service::admission::{Admissions, ConnectionLimits};
 use lockstep_service::http::{HttpServer, Timeouts};
 use lockstep_service::listener::Acceptor;
 use lockstep_service::tls::{self, TlsAcceptor, TlsError};
+use lockstep_translator::login::Gateways;
 use service::Service;
 use std::io;
 use std::net::TcpListener;
@@ -131,6 +132,11 @@ impl Trading {
         let history =
             store::Settings { path: history_path, days: config.history_days, bytes_max: config.history_bytes_max };
         Ok(Self { config, key, tls, gateways, hub: hub.clone(), history, running: None })
+    }
+
+    /// The way to the venue.
+    pub fn gateways(&self) -> Gateways {
+        Gateways::new(self.gateways.clone(), self.config.proxy_source)
     }
 
     /// Begins to accept. `listeners` has that of `listen`, and then that of `metrics_listen` if it is set.

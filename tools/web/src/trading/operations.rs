@@ -282,6 +282,9 @@ impl Operation {
     /// Cancels the order that a path names, and returns its id.
     pub async fn cancel(&self, name: &str) -> Result<u64, Failure> {
         let id = self.resolve(name).await?.id;
+        if lockstep_runtime::injected::has("api-drops-cancels") {
+            return Ok(id);
+        }
         let cancel = |session: &mut Session| {
             let watch = match session.history.watch(id) {
                 Some(watch) if watch.ended().is_none() => watch.clone(),

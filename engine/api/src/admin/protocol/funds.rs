@@ -86,7 +86,8 @@ pub struct BookDifference {
 pub enum LedgerFault {
     /// An asset's balances do not add up to its supply. Withdrawals are frozen, and trading is suspended.
     Frozen,
-    /// The same, but trading continues, because a correction is off. The leader refuses withdrawals once it has noticed.
+    /// The same, but trading continues, because a correction is off. The leader refuses withdrawals once it has
+    /// noticed.
     Trading,
     /// The difference is booked, and trading is still suspended.
     Booked,

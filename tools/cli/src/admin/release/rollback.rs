@@ -45,7 +45,8 @@ const PREPARATION_WARNING: Duration = Duration::from_secs(5);
 pub struct RollbackArguments {
     #[command(flatten)]
     config: ConfigFile,
-    /// The binary that replaces the running one: the previous release, or one that fixes its matching. Only root and the node's user may be able to change it or its path
+    /// The binary that replaces the running one: the previous release, or one that fixes its matching. Only root and
+    /// the node's user may be able to change it or its path
     #[arg(value_name = "BINARY")]
     binary: PathBuf,
     /// How long to wait for the same command on the other hosts

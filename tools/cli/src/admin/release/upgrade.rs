@@ -95,7 +95,11 @@ pub fn upgrade(arguments: &UpgradeArguments) -> Result<(), Fatal> {
     let candidate = binary.version().and_then(|printed| releases::of_binary(&printed)).map_err(refused)?;
     releases::check(candidate, &restart::running_releases(&mut node)?).map_err(refused)?;
     let mut peers = Peers::new(arguments.config.admin_socket()?, status.node, &sha256, arguments.allow_downtime);
-    if peers.upgraded().is_ok_and(|nodes| nodes.contains(&status.node)) {
+    if is_running(&sha256, &status, &peers) {
+        if !arguments.dry_run {
+            let text = || format!("the node already runs {}\n{ACTIVATE}{}", shown(&path), what_remains(&peers));
+            return print(&checks, &serde_json::json!({}), text);
+        }
         print_error("lockstep: the node already runs a binary with this SHA-256, and is compared with itself");
     }
     let mut check = || {
@@ -124,6 +128,13 @@ pub fn upgrade(arguments: &UpgradeArguments) -> Result<(), Fatal> {
     let options = ClientOptions { note: Some(probation::note(arguments.leader_probation_ms)), ..client() };
     let result = restart_and_print(&options, request(false), &report, &mut peers);
     options.qualify_error(result)
+}
+
+/// Whether the node's process has this binary, and is not on probation. The log would lag behind a rollback.
+fn is_running(sha256: &str, status: &StatusView, peers: &Peers) -> bool {
+    let is_settled = |it: RestartStatus| it.last.is_none_or(|last| last.state.is_outcome());
+    peers.ask(Command::ShowRestart).is_ok_and(is_settled)
+        && Binary::of_node(status.pid.into()).and_then(|running| running.verify(Some(sha256))).is_ok()
 }
 
 /// Waits for the node's turn, and compares the releases again, because another node may have restarted meanwhile.

@@ -37,8 +37,10 @@ pub fn status(view: &ClusterView, leader_view: Option<&ClusterView>) -> String {
 /// The gateways and the backup of the node that reported `view`. Each node has its own.
 fn services(view: &ClusterView) -> String {
     let node = view.node;
-    let release =
-        |it: &GatewayView| format!("{} runs {}", it.address, it.release.as_deref().unwrap_or("0.3.0 or earlier"));
+    let release = |it: &GatewayView| match &it.release {
+        Some(release) => format!("{} runs {release}", it.address),
+        None => format!("{} has not reported its release yet", it.address),
+    };
     let releases = Vec::from_iter(view.gateway_releases.iter().map(release)).join(", ");
     let releases = if releases.is_empty() { releases } else { format!(" ({releases})") };
     let gateways = view.gateways.map(|count| format!("gateways connected to node {node}: {count}{releases}\n"));

@@ -10,6 +10,7 @@
 pub mod command;
 mod control;
 mod listeners;
+mod reach;
 mod supervisor;
 
 pub use control::{Directory, Response, State};
@@ -18,6 +19,7 @@ pub use listeners::Listeners;
 use lockstep_runtime::event_log;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::process::signals;
+use lockstep_translator::login::Gateways;
 use serde_json::Value;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpListener;
@@ -55,14 +57,19 @@ pub trait Service {
 /// Runs `service` until SIGTERM or SIGINT, or until it has drained. The first process also waits for its successors.
 ///
 /// Without a control directory there is no upgrade. `announcement` is printed when commands can reach the process.
+/// `gateways` is a translator's way to the venue.
 pub fn run(
     service: impl Service,
+    gateways: Option<Gateways>,
     listeners: Listeners,
     directory: Option<&Directory>,
     announcement: &str,
 ) -> Result<(), Fatal> {
-    let control = directory.map(Directory::bind_worker).transpose()?;
     let Listeners { sockets, channel } = listeners;
+    if let (Some(gateways), Some(directory), Some(_)) = (&gateways, directory, &channel) {
+        reach::check(gateways, directory)?;
+    }
+    let control = directory.map(Directory::bind_worker).transpose()?;
     let (channel, supervisor) = match channel {
         Some(channel) => (channel, None),
         None => {
@@ -74,7 +81,9 @@ pub fn run(
     channel.set_nonblocking(true).map_err(setup("the supervisor's channel"))?;
     event_log::print(announcement);
     let is_successor = supervisor.is_none();
-    let worker_result = Worker { service, sockets, channel, control, state: State::Starting }.run(is_successor);
+    let gateways = gateways.map(Arc::new);
+    let worker_result =
+        Worker { service, gateways, sockets, channel, control, state: State::Starting }.run(is_successor);
     // The first process waits for its successors even if its own worker has failed.
     let supervisor_result = match supervisor {
         Some(thread) => thread.join().expect("a panic ends the process"),
@@ -102,6 +111,7 @@ fn setup(what: &str) -> impl FnOnce(io::Error) -> Fatal {
 
 struct Worker<S> {
     service: S,
+    gateways: Option<Arc<Gateways>>,
     sockets: Vec<TcpListener>,
     channel: UnixStream,
     control: Option<UnixListener>,
@@ -158,7 +168,8 @@ impl<S: Service> Worker<S> {
             return Ok(false);
         }
         for request in requests {
-            control::respond(request, self.state, connections, self.service.handler());
+            let handler = reach::with_probe(self.service.handler(), self.gateways.clone());
+            control::respond(request, self.state, connections, handler);
         }
         Ok(true)
     }

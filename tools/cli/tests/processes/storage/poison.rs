@@ -173,6 +173,11 @@ fn cluster_skips_poison_record() {
     });
     let at = await_leader(&cluster, false);
     assert!(!serves(&cluster, at));
+    // Regression: it waited for half an hour for a record that no node could apply.
+    let config = cluster.nodes[at].directory.config();
+    let refused = run(&["rollback", &binaries.good_release(), "--config", config.to_str().expect("UTF-8")]);
+    let error = String::from_utf8_lossy(&refused.stderr);
+    assert!(error.contains("holds at poison record") && error.contains("poison-record.md"), "{refused:?}");
     run_page(PAGE, &cluster.nodes[at].directory.path);
     let at = await_leader(&cluster, true);
     Witness::new(cluster.nodes[at].clients, &directory).is_served();

@@ -95,6 +95,11 @@ fn a_successor_that_fails_leaves_the_old_process_serving() {
     let config = fs::read_to_string(&setup.translator.config).expect("a file");
     fs::write(&setup.translator.config, config.replacen("127.", "126.", 1)).expect("a write");
     assert!(fix(&setup, &["upgrade"], 1).contains("undo the change, or restart it"));
+    // Regression: it took every new logon, and refused each.
+    let astray = config.replace(&setup.venue.address.to_string(), "127.0.0.1:1");
+    fs::write(&setup.translator.config, astray).expect("a write");
+    let text = fix(&setup, &["upgrade"], 1);
+    assert!(text.contains("cannot reach the venue"), "{text}");
     fs::write(&setup.translator.config, config).expect("a write");
     assert_eq!(processes(&setup), ["serving T1"]);
 
@@ -109,6 +114,16 @@ fn a_successor_that_fails_leaves_the_old_process_serving() {
     wait_until("it has drained", || processes(&setup) == ["serving"]);
     signals::kill(last).expect("a signal");
     assert_eq!(setup.translator.process.finish().expect("an exit").status.code(), Some(21));
+}
+
+/// The new process may be the remedy.
+#[test]
+fn an_upgrade_succeeds_while_neither_process_reaches_the_venue() {
+    let setup = Setup::new("");
+    setup.venue.freeze().expect("a signal");
+    upgrade(&setup);
+    setup.venue.thaw().expect("a signal");
+    buy(&mut setup.log_on("T1"), "a");
 }
 
 #[test]

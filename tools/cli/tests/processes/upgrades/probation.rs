@@ -134,6 +134,17 @@ fn a_release_that_misreads_requests_is_refused_before_any_client_meets_it() {
     assert_survived(&faults, false, CLUSTER);
 }
 
+/// Regression: each passed on all nodes, because the self-test used only the right password, and no translator.
+#[test]
+fn a_release_with_a_wrong_login_or_translator_is_refused() {
+    let faults = [
+        ("accepts-any-password", ["a wrong password that was sent directly", "nothing was changed"]),
+        ("fix-cancels-another-order", ["through the FIX translator, a cancel", "nothing was changed"]),
+        ("api-drops-cancels", ["through the trading API", "nothing was changed"]),
+    ];
+    assert_survived(&faults, false, CLUSTER);
+}
+
 /// Regression: it passed, killed all nodes at the day roll, and also crashed in the snapshot of its own rollback.
 #[test]
 fn a_release_that_crashes_while_it_writes_a_snapshot_is_refused() {

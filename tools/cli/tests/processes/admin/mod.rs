@@ -8,6 +8,7 @@ mod definition_files;
 mod emergency;
 mod feature;
 mod funds;
+mod investigate;
 mod listing;
 mod operator;
 mod rule;

@@ -12,6 +12,7 @@ pub mod guides;
 pub mod handover;
 pub mod monitor;
 pub mod mounts;
+pub mod preset;
 pub mod process;
 pub mod raw;
 pub mod restart;

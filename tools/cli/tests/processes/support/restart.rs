@@ -5,6 +5,7 @@ use crate::flow::Flow;
 use crate::support::admin::json;
 use crate::support::cluster::{CLUSTER, NODES, await_leader, cluster_command, status};
 use crate::support::fixture::plan;
+use crate::support::guides::Page;
 use crate::support::process::{binary, succeed};
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::VenueDir;
@@ -82,6 +83,29 @@ impl Binaries {
     pub fn good_release(&self) -> String {
         self.release("good", r#"exec $REAL "$@""#)
     }
+}
+
+/// A copy of the binary, in which the digit after `marker` is 1.
+pub fn wrong_release(binaries: &Binaries, marker: &str) -> String {
+    let wrong = binaries.install("wrong", binary());
+    let found = succeed(Command::new("grep").args(["-abo", marker, &wrong]));
+    let [line] = found.lines().collect::<Vec<_>>()[..] else { panic!("not one marker: {found}") };
+    let offset = line.split(':').next().and_then(|it| it.parse::<usize>().ok()).expect("an offset") + marker.len();
+    let patch = format!("printf 1 | dd of={wrong} bs=1 seek={offset} conv=notrunc");
+    succeed(Command::new("sh").args(["-c", &patch]));
+    wrong
+}
+
+/// The command of docs/how-to/wrong-release.md for a host without the package.
+pub fn back_out(node: &VenueDir, wrong: &str, previous: &str, more: &str) -> Running {
+    let page = Page::open("Back out a release").replacing("/opt/lockstep/new", &format!("exec {wrong}"));
+    let mut page = page.replacing("/opt/lockstep/previous", &format!("{previous} {more}"));
+    page.next_text("every host with the package");
+    let command = page.next("every other host", node).start().expect("a process");
+    // tools/checks/trials/upgrade_trial.py runs the translators' commands.
+    page.next_text("their hosts");
+    page.close();
+    command
 }
 
 pub fn chmod(path: impl AsRef<Path>, mode: u32) {

@@ -8,4 +8,5 @@ mod restart;
 mod shadow;
 mod site_upgrade;
 mod upgrade;
+mod wrong_ledger;
 mod wrong_release;

@@ -8,10 +8,11 @@ use crate::support::cluster::{
 };
 use crate::support::fixture::{Fixture, assert_exit, plan};
 use crate::support::gateway::{LONG_GRACE, Plain};
-use crate::support::guides::Page;
 use crate::support::process::{binary, succeed};
 use crate::support::raw::{Raw, bid, cancel, gtc};
-use crate::support::restart::{Binaries, await_redundancy, executable, finish_all, node_process};
+use crate::support::restart::{
+    Binaries, await_redundancy, back_out, executable, finish_all, node_process, wrong_release,
+};
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::{VenueDir, VenueOptions};
 use lockstep_cluster::BuildVersion;
@@ -37,29 +38,6 @@ struct Venue {
     previous: String,
     binaries: Binaries,
     temporary: TempDir,
-}
-
-/// A copy of the binary, in which the digit after `marker` is 1.
-fn wrong_release(binaries: &Binaries, marker: &str) -> String {
-    let wrong = binaries.install("wrong", binary());
-    let found = succeed(Command::new("grep").args(["-abo", marker, &wrong]));
-    let [line] = found.lines().collect::<Vec<_>>()[..] else { panic!("not one marker: {found}") };
-    let offset = line.split(':').next().and_then(|it| it.parse::<usize>().ok()).expect("an offset") + marker.len();
-    let patch = format!("printf 1 | dd of={wrong} bs=1 seek={offset} conv=notrunc");
-    succeed(Command::new("sh").args(["-c", &patch]));
-    wrong
-}
-
-/// The runbook's command for a host without the package.
-fn back_out(node: &VenueDir, wrong: &str, previous: &str, more: &str) -> Running {
-    let page = Page::open("Back out a release").replacing("/opt/lockstep/new", &format!("exec {wrong}"));
-    let mut page = page.replacing("/opt/lockstep/previous", &format!("{previous} {more}"));
-    page.next_text("every host with the package");
-    let command = page.next("every other host", node).start().expect("a process");
-    // tools/checks/trials/upgrade_trial.py runs the translators' commands.
-    page.next_text("their hosts");
-    page.close();
-    command
 }
 
 /// Reduces a buy order to `quantity`.

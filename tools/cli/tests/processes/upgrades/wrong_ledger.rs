@@ -9,7 +9,15 @@ use crate::support::preset::{Preset, assert_looks_like};
 use crate::support::process::binary;
 use crate::support::restart::{Binaries, back_out, executable, finish_all, wrong_release};
 use crate::support::wait::wait_until;
+use lockstep_core::image::Section;
+use lockstep_core::{Capacity, StateMachine};
+use lockstep_journal::directory::read_meta;
+use lockstep_journal::snapshot::snapshot_name;
+use lockstep_journal::storage::{DirectStorage, Storage};
+use lockstep_record::Amount;
 use lockstep_runtime::counters::CounterId;
+use lockstep_storage::snapshot::{LoadedSnapshot, open_newest, save};
+use lockstep_testkit_core::SavedImage;
 use std::path::Path;
 
 /// See `FORGETFUL_RELEASE` in the state machine.
@@ -173,4 +181,42 @@ fn without_a_running_release_the_guide_finds_the_last_point_on_which_the_binarie
     assert!(preset.run("lockstep admin show balances").contains("add up to it"));
     assert!(preset.run("beta sell 0.01 BTC-USD 99000; beta balances").contains("total 0.99,"));
     stop_cleanly(venue);
+}
+
+/// Changes the only balance of 700 USD in the newest snapshot, as a flipped bit in memory would. The running sum stays.
+fn corrupt_a_balance(journal: &Path) {
+    let storage = DirectStorage::open(journal).expect("the journal");
+    let cluster_id = read_meta(&storage).expect("its identity").cluster_id;
+    let loaded = open_newest(&storage, cluster_id, Capacity::default(), &mut |why| panic!("{why}"));
+    let LoadedSnapshot { machine, streams, checkpoint, header } = loaded.expect("a read").expect("a snapshot");
+    let mut image = SavedImage::of(&machine);
+    let (_, funds) = image.0.iter_mut().find(|(section, _)| *section == Section::Funds).expect("the ledger");
+    let balance = funds.windows(16).position(|bytes| bytes == (700 * Amount::ONE.0).to_le_bytes());
+    funds[balance.expect("the balance")] ^= 1;
+    let sections = Vec::from_iter(image.0.iter().map(|(section, bytes)| (*section, &bytes[..])));
+    let machine = StateMachine::load_image(Capacity::default(), &sections).expect("a state");
+    storage.delete(&snapshot_name(header.info.tail.index)).expect("a removal");
+    save(&storage, &machine, &streams, &checkpoint, &header.info.tail, (cluster_id, header.info.timeline_id))
+        .expect("a write");
+}
+
+#[test]
+fn a_failed_scan_pages_and_suspends_nothing() {
+    let preset = Preset::new();
+    let (fixture, node) = (&preset.fixture, &preset.fixture.directory);
+    let venue = fixture.start();
+    preset.run("lockstep admin deposit ALFA 700 USD --id 1; lockstep admin deposit BETA 300 USD --id 1");
+    roll(node);
+    wait_until("a snapshot", || fixture.counter(CounterId::SnapshotIndex) != 0);
+    assert_eq!(fixture.counter(CounterId::LedgerScanFailed), 0);
+    stop_cleanly(venue);
+    corrupt_a_balance(&node.journal());
+
+    let _venue = fixture.start();
+    roll(node);
+    wait_until("the alert's gauge", || fixture.counter(CounterId::LedgerScanFailed) == 1);
+    assert!(preset.run("lockstep admin status").contains("SCAN OF THE LEDGER HAS FAILED"));
+    assert!(!preset.run("lockstep admin show balances").contains("add up to it"));
+    assert_eq!(fixture.counter(CounterId::LedgerFault), 0);
+    preset.run("beta buy 0.001 BTC-USD 99000; lockstep admin withdraw BETA 100 USD --id 2");
 }

@@ -152,17 +152,52 @@ fn without_the_correction_a_mismatch_changes_nothing_until_it_is_activated() {
     check(&mut driver, &[(booking(1, 4, -500), None), (enable(), None)]);
 }
 
+/// Changes the first balance of `from` USD, and not its running sum. That needs the feature `corrections_0_5`.
+fn change_balance(driver: &mut Driver, from: u128, to: u128) {
+    let mut image = SavedImage::of(&driver.machine);
+    let (_, funds) = image.0.iter_mut().find(|(section, _)| *section == Section::Funds).unwrap();
+    let balance = funds.windows(16).position(|bytes| bytes == usd(from).0.to_le_bytes()).unwrap();
+    funds[balance..][..16].copy_from_slice(&usd(to).0.to_le_bytes());
+    let sections = Vec::from_iter(image.0.iter().map(|(section, bytes)| (*section, &bytes[..])));
+    driver.machine = StateMachine::load_image(Capacity::default(), &sections).unwrap();
+}
+
+/// Regression: only a node that had loaded a snapshot knew of the difference, so it suspended trading alone.
+#[test]
+fn the_activation_finds_the_same_sums_on_a_node_that_has_restarted() {
+    let states = [false, true].map(|has_restarted| {
+        let mut driver = corrected();
+        change_balance(&mut driver, 1_000, 900);
+        send(&mut driver, &[revert("corrections_0_5")]);
+        if has_restarted {
+            driver.reload().unwrap();
+        }
+        assert_eq!(driver.machine.has_ledger_mismatch(), has_restarted);
+        send(&mut driver, &[activate("corrections_0_5", 1)]);
+        (driver.machine.is_suspended_for_ledger(), driver.machine.state_hash())
+    });
+    assert!(states[0].0 && states[0] == states[1], "{states:?}");
+}
+
+/// Regression: there was nothing to book, and so no way to resume.
+#[test]
+fn trading_resumes_without_a_booking_if_only_the_running_sum_is_wrong() {
+    let mut driver = corrected();
+    send(&mut driver, &[payment()]);
+    change_balance(&mut driver, 1_000, 500);
+    assert!(driver.machine.is_stopped_by_ledger());
+    check(
+        &mut driver,
+        &[(booking(1, 4, -1), Some(Refusal::DifferenceExceeded)), (enable(), None), (payout(0, 4), None)],
+    );
+    driver.machine.check_invariants().unwrap();
+}
+
 /// Only the nodes that have loaded a snapshot could know of it, so they must not act on it.
 #[test]
 fn a_difference_that_the_running_sum_has_missed_stops_nothing_and_can_be_booked() {
     let mut driver = corrected();
-    let mut image = SavedImage::of(&driver.machine);
-    let (_, funds) = image.0.iter_mut().find(|(section, _)| *section == Section::Funds).unwrap();
-    let balance = funds.windows(16).position(|bytes| bytes == usd(1_000).0.to_le_bytes()).unwrap();
-    funds[balance..][..16].copy_from_slice(&usd(900).0.to_le_bytes());
-    let sections = Vec::from_iter(image.0.iter().map(|(section, bytes)| (*section, &bytes[..])));
-    driver.machine = StateMachine::load_image(Capacity::default(), &sections).unwrap();
-
+    change_balance(&mut driver, 1_000, 900);
     check(&mut driver, &[(payout(1, 1), None)]);
     assert!(!driver.machine.is_suspended());
     assert_eq!(driver.machine.find_miscounted_asset().map(|it| it.sum), Some(usd(1_899)));

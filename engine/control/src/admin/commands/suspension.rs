@@ -83,7 +83,11 @@ impl CommandContext {
     /// the venue was suspended.
     pub(crate) async fn end_suspension(&mut self, identity: &str) -> Result<bool, Problem> {
         if self.ledger_fault() == Some(LedgerFault::Frozen) {
-            return Err(Problem::new(ProblemCode::Refused, Refusal::LedgerMismatch.text()));
+            let query =
+                self.queries.ask(true, |machine: &StateMachine, result| *result = machine.must_book_difference());
+            if query.await.ok_or_else(views::timed_out)? {
+                return Err(Problem::new(ProblemCode::Refused, Refusal::LedgerMismatch.text()));
+            }
         }
         let Some(Suspended { instruments, .. }) = self.suspended().await? else {
             return Ok(false);

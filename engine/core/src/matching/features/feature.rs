@@ -518,6 +518,8 @@ impl StateMachine {
                 }
             }
             CORRECTIONS_0_5 if is_off => self.remove_corrections_0_5_state(),
+            // The running sums become part of the state. Until now a load has calculated them, so nodes may differ.
+            CORRECTIONS_0_5 if has_changed => self.risk.ledger.recount(&mut || out.sink.progress()),
             _ => {}
         }
     }

@@ -96,7 +96,10 @@ impl StateMachine {
             return Err(Refusal::Value);
         };
         if (scope, state) == (Scope::Venue, EntryState::Enabled) && self.is_stopped_by_ledger() {
-            return Err(Refusal::LedgerMismatch);
+            if self.must_book_difference() {
+                return Err(Refusal::LedgerMismatch);
+            }
+            self.risk.ledger.clear_mismatch();
         }
         // A kill also freezes money, so only enabling ends it.
         let keeps_kill = self.features.corrections_0_4 && state == EntryState::Disabled;

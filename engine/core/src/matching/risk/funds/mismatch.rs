@@ -19,6 +19,14 @@ impl StateMachine {
         self.risk.ledger.has_mismatch() && self.features.corrections_0_5
     }
 
+    /// Like [`Self::is_stopped_by_ledger`], but false if only the running sums are wrong, so that nothing can be
+    /// booked. It reads the balances of the assets whose sums differ.
+    pub fn must_book_difference(&self) -> bool {
+        let ledger = &self.risk.ledger;
+        self.is_stopped_by_ledger()
+            && ledger.assets().any(|(code, totals)| totals.differ() && ledger.counted(code).differ())
+    }
+
     /// Returns whether trading is suspended only because the ledger did not add up, now or earlier.
     #[inline]
     pub fn is_suspended_for_ledger(&self) -> bool {

@@ -164,6 +164,19 @@ impl Balances {
         Totals { sum, ..self.totals[asset] }
     }
 
+    /// Replaces every running sum by the real one. It reads only the balances that have an entry.
+    pub fn recount(&mut self, progress: Progress<'_>) {
+        let mut sums = alloc::vec![0u128; self.totals.len()];
+        for firm in in_steps(0..self.account_count as u32, progress).map(FirmId) {
+            for asset in self.assets_of(firm) {
+                sums[asset] = sums[asset].saturating_add(self.get(asset, firm).total);
+            }
+        }
+        for (asset, sum) in sums.into_iter().enumerate() {
+            self.set_totals(asset, Totals { sum, ..self.totals[asset] });
+        }
+    }
+
     /// The balances of an asset that have an entry, by ascending firm id.
     pub fn of_asset(&self, asset: usize) -> impl Iterator<Item = (FirmId, Balance)> {
         let row = &self.slots[asset * self.account_count..][..self.account_count];

@@ -136,6 +136,19 @@ impl Ledger {
         self.balances.set_totals(index, Totals { sum, ..self.balances.totals(index) });
     }
 
+    /// Replaces every running sum by the real one.
+    pub fn recount(&mut self, progress: Progress<'_>) {
+        self.balances.recount(progress);
+    }
+
+    /// Makes the running sums equal to the supply. Call it only if the balances of each such asset add up.
+    pub fn clear_mismatch(&mut self) {
+        for asset in 0..self.assets.len() {
+            let supply = self.balances.totals(asset).supply;
+            self.balances.set_totals(asset, Totals { supply, sum: supply });
+        }
+    }
+
     /// Returns whether the running sum of any asset differs from its supply.
     #[inline(always)]
     pub fn has_mismatch(&self) -> bool {

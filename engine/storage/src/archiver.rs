@@ -10,10 +10,12 @@ use crate::snapshot::{Backoff, RollSnapshots};
 use crate::streams::{StreamDay, awaits_seal, day_directories};
 use lockstep_api::config::{ARCHIVE_DIRECTORY, Config, default_archive_directory, journal_directory};
 use lockstep_journal::archive::retention::Retention;
-use lockstep_journal::archive::{Archive, ArchiveError, Archiver, archive_location, set_archive_location};
+use lockstep_journal::archive::{
+    Archive, ArchiveError, Archiver, MANIFEST_NAME, archive_location, set_archive_location,
+};
 use lockstep_journal::directory::JournalMeta;
 use lockstep_journal::seal::{SealKey, SealKind, Sealer};
-use lockstep_journal::storage::{DirectStorage, Storage, StorageError, exists};
+use lockstep_journal::storage::{DirectStorage, Storage, StorageError, exists, replace_file};
 use lockstep_journal::{BootId, LogBuffer, LogPosition};
 use lockstep_pipeline::journal::storage_fatal;
 use lockstep_runtime::agent::Now;
@@ -36,6 +38,9 @@ const TRIM_PERIOD: Duration = Duration::from_secs(10);
 /// Longest wait for the seal of a day's stream files. Sealing may fail because the disk is full,
 /// and then only trimming helps. The kernel writes the files back well within this time.
 const STREAMS_WAIT_NS_MAX: u64 = 120_000_000_000;
+
+/// See [`require_new_archive`].
+const NEEDS_ARCHIVE_NAME: &str = "needs.archive";
 
 /// What the archiver needs from outside the data directory.
 #[derive(Debug)]
@@ -66,11 +71,35 @@ impl ArchiverParts<DirectStorage> {
             }
             configured => {
                 let archive = DirectStorage::create(configured.as_ref().unwrap_or(&default));
-                (Some(archive.map_err(|e| storage_fatal(&e))?), None)
+                let archive = archive.map_err(|e| storage_fatal(&e))?;
+                check_is_not_ahead(&DirectStorage::at(&journal_directory(config)), &archive)?;
+                (Some(archive), None)
             }
         };
         Ok(Self { key: key_file.map(|path| read_key(path)).transpose()?, archive, default_parent })
     }
+}
+
+/// Records that the log was cut at a point that its archive goes beyond, so that the node must begin another archive.
+pub fn require_new_archive<S: Storage>(journal: &S) -> Result<(), StorageError> {
+    replace_file(journal, NEEDS_ARCHIVE_NAME, b"This journal was restored to a point, and needs an empty archive.\n")
+}
+
+/// Keeps a journal that was restored to a point from adding its own history to the backup that it came from.
+fn check_is_not_ahead<S: Storage>(journal: &S, archive: &S) -> Result<(), Fatal> {
+    let fatal = |error| storage_fatal(&error);
+    if !exists(journal, NEEDS_ARCHIVE_NAME).map_err(fatal)? {
+        return Ok(());
+    }
+    if archive.list().map_err(fatal)?.iter().any(|name| name.contains(".segment") || name == MANIFEST_NAME) {
+        let what = format!(
+            "archive.directory: {} has a log, but this journal was restored to an earlier point. Keep that backup, and name an \
+             empty directory",
+            archive.describe()
+        );
+        return Err(Fatal::new(ExitCode::Configuration, what));
+    }
+    journal.delete(NEEDS_ARCHIVE_NAME).and_then(|()| journal.sync_directory()).map_err(fatal)
 }
 
 /// The archiver. Sealing and archiving are both optional.

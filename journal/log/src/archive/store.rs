@@ -109,7 +109,7 @@ impl<A: Storage> Archive<A> {
     }
 
     /// Reads the header of an archived snapshot. `None` if it is missing or damaged.
-    pub(super) fn snapshot_info(&self, index: u64) -> Option<SnapshotInfo> {
+    pub fn snapshot_info(&self, index: u64) -> Option<SnapshotInfo> {
         let stored = stored_name(ArchiveKind::Snapshot, index);
         let stored = self.storage.map(&stored).ok()?;
         let mut block = [0; crate::BLOCK_LENGTH as usize];

@@ -31,9 +31,11 @@ use lockstep_journal::{BatchView, ClusterId, LogPosition, random_id};
 use lockstep_pipeline::journal::{directory_fatal, storage_code};
 use lockstep_runtime::fatal::ExitCode;
 use lockstep_runtime::notation::utc::{self, Utc};
+use lockstep_storage::archiver::require_new_archive;
 use lockstep_storage::drill::Drill;
 use serde_json::json;
-use std::io::Write;
+use std::fs;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -89,7 +91,7 @@ pub struct RestoreArguments {
     /// Like --until, up to this time: 2026-01-02T09:30:00.5Z, 2026-01-02T10:30+01:00, or ns since the Unix epoch
     #[arg(long, value_name = "TIME", value_parser = utc::parse, group = "point")]
     until_time: Option<Utc>,
-    /// With --until or --until-time: make no drill, but a journal that replaces the venue, and fences its old nodes
+    /// With --until or --until-time: make no drill, but a journal that replaces the venue
     #[arg(long, requires = "point", conflicts_with = "drill")]
     production: bool,
     /// Print one JSON object
@@ -324,6 +326,11 @@ pub fn restore(arguments: &RestoreArguments, out: &mut impl Write) -> Result<(),
         }
         if arguments.production {
             row(out, "next", "give the node an empty archive.directory: the backup continues beyond this journal")?;
+            row(
+                out,
+                "next",
+                "move the old nodes' data directories aside: one that was promoted later could fence this node",
+            )?;
         }
         if arguments.rebuild || rebuilt.contains(&HARD_STATE_NAME) {
             row(out, "next", format!("start the node. Unless it catches up from a peer, {}", StatusView::SUSPENDED))?;
@@ -351,36 +358,51 @@ impl RestoreArguments {
 /// The names of the rebuilt files and of the restored files.
 type Files = (Vec<&'static str>, Vec<String>);
 
-/// Restores the whole backup into a new journal, and cuts its log. After a failure, no journal is left.
+/// Restores the whole backup, and cuts its log. The journal gets its name only then, so that no other command can
+/// finish an interrupted one with the later batches in it.
 fn restore_to_point(
     arguments: &RestoreArguments,
     directory: &Path,
     archive: &Archive<DirectStorage>,
 ) -> Result<(Files, RestorePoint), Failure> {
-    if std::fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_some()) {
-        let message =
-            format!("{} is not empty: restore to a point into a new directory; nothing was done", directory.display());
-        return Err(Failure::new(ExitCode::CheckFailed, message));
-    }
+    let failed = |error: io::Error| Failure::new(ExitCode::Io, format!("{}: {error}", directory.display()));
     let journal = new_directory(directory);
+    let staging = journal.with_file_name("journal.preparing");
+    fs::create_dir_all(directory).map_err(failed)?;
+    for entry in fs::read_dir(directory).map_err(failed)? {
+        let path = entry.map_err(failed)?.path();
+        if path != staging && !path.ends_with("lost+found") {
+            let message = format!(
+                "{} is not empty: restore to a point into a new directory; nothing was done",
+                directory.display()
+            );
+            return Err(Failure::new(ExitCode::CheckFailed, message));
+        }
+    }
+    if staging.exists() {
+        fs::remove_dir_all(&staging).map_err(failed)?;
+    }
     let restore = || {
         if !arguments.production {
-            begin_drill(directory, true)?;
+            begin_drill(&staging, true)?;
         }
-        let mut files = restore_files(arguments, directory, archive)?;
-        let opened = journal_dir::open(directory, None)?;
+        let mut files = restore_files(arguments, &staging, archive)?;
+        let opened = journal_dir::open(&staging, None)?;
         let _held = lock(&opened)?;
         let extent = Extent { until: arguments.until, until_time: arguments.until_time, ..Extent::default() };
-        let point = restore_point::cut(&opened, &extent)?;
+        let point = restore_point::cut(&opened, &extent)?.moved_to(&journal);
         let names = opened.storage.list().map_err(|e| storage_failure(&e))?;
         files.1.retain(|name| names.contains(name));
+        require_new_archive(opened.storage.journal()).map_err(|e| storage_failure(&e))?;
         finish_restore(&opened)?;
+        fs::rename(&opened.directory, &journal).map_err(failed)?;
+        fs::File::open(journal.join("..")).and_then(|parent| parent.sync_all()).map_err(failed)?;
         Ok((files, point))
     };
-    restore().inspect_err(|_| {
-        // If this fails, the journal is still marked as unfinished, and no node starts on it.
-        let _ = std::fs::remove_dir_all(journal);
-    })
+    let restored = restore();
+    // If this fails, the next attempt removes it.
+    let _ = fs::remove_dir_all(&staging);
+    restored
 }
 
 fn finish_restore(opened: &OpenedJournal) -> Result<(), Failure> {
@@ -417,7 +439,7 @@ fn later_backups(archive: &Path) -> Vec<String> {
     let siblings = own.map(|_| archive.join(".."));
     let parents = siblings.into_iter().chain([archive.to_owned()]);
     let mut later: Vec<_> = parents
-        .filter_map(|parent| std::fs::read_dir(parent).ok())
+        .filter_map(|parent| fs::read_dir(parent).ok())
         .flatten()
         .filter_map(|entry| entry.ok()?.path().canonicalize().ok())
         .filter(|path| node(path) > own)

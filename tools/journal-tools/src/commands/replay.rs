@@ -76,9 +76,11 @@ fn open(arguments: &ReplayArguments) -> Result<OpenedJournal, Failure> {
     let extent = &arguments.extent;
     let needs_begin =
         arguments.show.contains(&Detail::Streams) || extent.until.is_some() || extent.until_time.is_some();
-    if needs_begin || arguments.archive.is_named() {
-        arguments.journal.open_with_archive(&arguments.archive)
-    } else {
-        arguments.journal.open()
+    if !needs_begin && !arguments.archive.is_named() {
+        let opened = arguments.journal.open()?;
+        if !opened.lacks_floor_snapshot() {
+            return Ok(opened);
+        }
     }
+    arguments.journal.open_with_archive(&arguments.archive)
 }

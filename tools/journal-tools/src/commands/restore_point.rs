@@ -16,7 +16,7 @@ use lockstep_command::output::counted;
 use lockstep_core::StateMachine;
 use lockstep_feed::order_tracker::{LiveOrder, OrderTracker};
 use lockstep_journal::recovery::cut_at;
-use lockstep_journal::snapshot::{floor_name, snapshot_name};
+use lockstep_journal::snapshot::{floor_name, raise_floor, snapshot_name};
 use lockstep_journal::storage::Storage;
 use lockstep_journal::{BatchHeader, LogTail};
 use lockstep_pipeline::poison::cut_skips;
@@ -28,7 +28,7 @@ use serde_json::{Value, json};
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The file in the journal directory that has the whole list.
 const LIST_NAME: &str = "left-behind.txt";
@@ -69,12 +69,30 @@ pub fn cut(opened: &OpenedJournal, extent: &Extent) -> Result<RestorePoint, Fail
     };
     let point = list_rest(opened, &Extent { until_index: None, ..extent }, tail, state_hash)?;
     let storage = &opened.storage;
+    if let Some(index) = extent.from_snapshot
+        && !can_start_before(opened, index)
+    {
+        raise_floor(storage, index).map_err(|e| storage_failure(&e))?;
+    }
     let snapshots = opened.snapshots.iter().map(|it| it.index).filter(|index| *index > tail.index).map(snapshot_name);
     let floors = opened.floors.iter().filter(|index| **index > tail.index).map(|index| floor_name(*index));
     snapshots.chain(floors).try_for_each(|name| storage.delete(&name)).map_err(|e| storage_failure(&e))?;
     cut_skips(storage, tail.next_sequence - 1)?;
     cut_at(storage, &opened.meta, &opened.first_tail(), tail.position, 0).map_err(|error| cut_failure(&error))?;
     Ok(point)
+}
+
+/// A start without stream files replays from before the trading day. Returns whether this binary then reaches the state
+/// of the snapshot `index`, which a wrong release may have written.
+fn can_start_before(opened: &OpenedJournal, index: u64) -> bool {
+    let entry = opened.snapshots.iter().find(|entry| entry.index == index);
+    entry.and_then(|entry| opened.snapshot_info(entry)).is_some_and(|info| {
+        let before_day = Extent { until_index: Some(info.stream_index.saturating_sub(1)), ..Extent::default() };
+        let floor = opened.floors.iter().copied().filter(|floor| *floor <= index).max();
+        let from_snapshot = newest_snapshot(opened, &before_day, |_| true).max(floor);
+        let extent = Extent { from_snapshot, until_index: Some(index), ..Extent::default() };
+        replay(opened, &extent, NullSink).is_ok_and(|(it, _)| it.machine.state_hash() == info.state_hash)
+    })
 }
 
 fn find_tail(opened: &OpenedJournal, extent: &Extent) -> Result<LogTail, Failure> {
@@ -116,6 +134,14 @@ fn list_rest(
     // The release that wrote the rest may be the reason for the restore. This one then knows only the requests.
     let until_index = {
         let (replayed, _) = replay(opened, extent, NullSink)?;
+        if replayed.differing_index.is_some() && replayed.agreed_index < tail.index {
+            let agreed = Cursor::after_index(opened, replayed.agreed_index)?.tail().next_sequence - 1;
+            let message = format!(
+                "this binary is known to agree with the log only up to sequence {agreed}, and differs soon after it. Use \
+                 --until {agreed}, or restore with the binary that has applied the log; nothing was restored"
+            );
+            return Err(Failure::new(ExitCode::Diverged, message));
+        }
         replayed.stopped.is_some().then(|| replayed.agreed_index.max(tail.index))
     };
     let path = opened.directory.join(LIST_NAME);
@@ -157,6 +183,11 @@ fn list_rest(
 }
 
 impl RestorePoint {
+    /// For a journal directory that is renamed afterwards.
+    pub fn moved_to(self, journal: &Path) -> Self {
+        Self { path: journal.join(LIST_NAME), ..self }
+    }
+
     pub fn print(&self, out: &mut impl Write) -> Result<(), Failure> {
         let LogTail { index, next_sequence, timestamp, .. } = self.tail;
         row(out, "restored up to", format!("sequence {}, at {} (batch {index})", next_sequence - 1, Utc(timestamp)))?;

@@ -103,7 +103,7 @@ pub fn open_with_archive(
         let storage = layered(journal, dir, &opened.meta)?;
         return open_storage(opened.directory, storage, log_buffer);
     }
-    if opened.segments.first().is_none_or(|first| *first == 0) {
+    if opened.segments.first().is_none_or(|first| *first == 0) && !opened.lacks_floor_snapshot() {
         return Ok(opened);
     }
     let noted = archive_location(journal.journal());
@@ -137,6 +137,11 @@ fn layered(journal: LayeredStorage, directory: &Path, meta: &JournalMeta) -> Res
     let entries = archive.entries().iter();
     let segments = entries.filter(|entry| entry.kind == ArchiveKind::Segment);
     let Some(first) = segments.min_by_key(|entry| entry.number) else {
+        // Snapshots are archived first.
+        let snapshot = archive.entries().first().and_then(|entry| archive.snapshot_info(entry.number));
+        if snapshot.is_some_and(|info| info.cluster_id == meta.cluster_id) {
+            return Ok(journal.and_archive(archive));
+        }
         return Err(wrong("it contains no segment".to_owned()));
     };
     let bytes = archive.content(first.kind, first.number);
@@ -282,6 +287,12 @@ impl OpenedJournal {
     /// The newest snapshot according to the headers.
     pub fn newest_snapshot(&self) -> Option<&SnapshotInfo> {
         self.snapshots.iter().rev().find_map(|entry| self.snapshot_info(entry))
+    }
+
+    /// Returns whether the log begins at its start, but the snapshot of one of its back-outs is gone.
+    pub fn lacks_floor_snapshot(&self) -> bool {
+        self.trimmed_to().is_none()
+            && self.floors.iter().any(|floor| self.snapshots.iter().all(|it| it.index != *floor))
     }
 
     fn observe_own(&mut self) -> Result<(), Failure> {

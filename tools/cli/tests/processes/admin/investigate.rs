@@ -1,6 +1,6 @@
 //! Runs docs/how-to/investigate.md, and the restore to a point in docs/how-to/backup.md, as they are written.
 
-use crate::support::fixture::stop_cleanly;
+use crate::support::fixture::{assert_exit, stop_cleanly};
 use crate::support::guides::{Page, blocks, run_page};
 use crate::support::preset::{Preset, assert_looks_like};
 
@@ -38,7 +38,9 @@ fn the_guides_show_an_order_and_the_state_at_a_time_and_restore_that_state() {
     assert!(stop_cleanly(venue).log.contains("this journal is a drill"));
 
     preset.lose_disk();
-    preset.run(&format!("{restore} --production; sed -i 's/\"copy\"/\"new-copy\"/' venue.toml"));
+    preset.run(&format!("mkdir -p data/journal.preparing/interrupted\n{restore} --production"));
+    assert_exit(&preset.fixture.serve_until_exit(), 10, &["name an empty directory"]);
+    preset.run("sed -i 's/\"copy\"/\"new-copy\"/' venue.toml");
     let venue = preset.fixture.start();
     assert_is_as_then();
     run_page("Resume trading", &node.path);

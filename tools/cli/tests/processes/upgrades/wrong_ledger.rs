@@ -109,7 +109,20 @@ fn a_release_that_invents_money_pays_nothing_out_and_is_backed_out() {
     preset.run("cp -r copy copy-of-that-day");
     roll(node);
     close_books(&preset, &day, &wrong);
+    let export = |out| preset.exits_with(27, &format!("lockstep journal export --format csv --day {day} --out {out}"));
+    let advice = export("first");
+    roll(node);
+    preset.run("lockstep snapshot take");
     stop_cleanly(venue);
+    // Regression: once the back-out's snapshot was archived, the tools took a later one for it.
+    preset.run("lockstep journal archive --out copy --trim --retain-snapshots 1");
+    assert!(
+        !node
+            .journal()
+            .join(snapshot_name(number_after("--from-snapshot", &advice).parse().expect("an index")))
+            .exists()
+    );
+    assert_eq!(export("second"), advice);
 
     preset.lose_disk();
     preset.run("rm -r copy; mv copy-of-that-day copy");
@@ -181,6 +194,35 @@ fn without_a_running_release_the_guide_finds_the_last_point_on_which_the_binarie
     assert!(preset.run("lockstep admin show balances").contains("add up to it"));
     assert!(preset.run("beta sell 0.01 BTC-USD 99000; beta balances").contains("total 0.99,"));
     stop_cleanly(venue);
+}
+
+/// Regression: the restore succeeded, but a start replayed the whole day, and diverged.
+#[test]
+fn a_point_after_a_wrong_payment_is_restored_only_from_a_snapshot_of_the_wrong_release() {
+    if !is_debug_build() {
+        return;
+    }
+    let binaries = Binaries::new();
+    let wrong = wrong_release(&binaries, FORGETS_DEBIT);
+    let preset = Preset::new();
+    let venue = preset.fixture.directory.start(wrong.as_ref()).expect("the node listens");
+    preset.run(SOUND);
+    let sequence_of = |script| number_after("(sequence", &preset.run(script));
+    let payment = sequence_of(PAYMENT);
+    preset.run("lockstep admin deposit BETA 1 USD --id 3");
+    preset.run(&format!("{wrong} snapshot take"));
+    let later = sequence_of("lockstep admin deposit BETA 2 USD --id 4");
+    preset.run("lockstep admin deposit BETA 4 USD --id 5");
+    preset.await_backup();
+    wait_until("the snapshot in the backup", || preset.run("ls copy").contains(".snapshot"));
+    stop_cleanly(venue);
+    preset.lose_disk();
+
+    let restore = "lockstep journal restore data --archive copy --until";
+    assert!(preset.exits_with(19, &format!("{restore} {payment}")).contains("nothing was restored"));
+    preset.run(&format!("{restore} {later}"));
+    let _venue = preset.fixture.start();
+    assert!(preset.run("lockstep admin show balances BETA").contains(" 5003 "));
 }
 
 /// Changes the only balance of 700 USD in the newest snapshot, as a flipped bit in memory would. The running sum stays.

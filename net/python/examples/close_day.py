@@ -3,7 +3,7 @@
     python3 close_day.py DIRECTORY
 
 DIRECTORY has the day's ledger.csv, later/ledger.csv of all later days, and supply.json. If a release was backed out,
-rest/ledger.csv beside either ledger continues it.
+rest/ledger.csv beside any ledger continues it.
 """
 import csv
 import decimal
@@ -45,11 +45,15 @@ def read_ledger(path: Path) -> Iterator[tuple[Key, Decimal, dict[str, str]]]:
         balances[key] = Decimal(row["balance"])
         yield key, change, row
     rest = path.parent / "rest" / path.name
-    if rest.exists():
+    while rest.exists():
         opening = {key: change for key, change, row in read_file(rest) if row["kind"] == "opening"}
         if opening != {key: balance for key, balance in balances.items() if balance}:
             fail(f"{rest} does not begin with the balances with which {path} ends")
-        yield from (it for it in read_file(rest) if it[2]["kind"] != "opening")
+        for key, change, row in read_file(rest):
+            if row["kind"] != "opening":
+                balances[key] = Decimal(row["balance"])
+                yield key, change, row
+        path, rest = rest, rest.parent / "rest" / rest.name
 
 
 def read_file(path: Path) -> Iterator[tuple[Key, Decimal, dict[str, str]]]:

@@ -8,9 +8,10 @@ use crate::print::output::{Failure, row, storage_failure};
 use crate::print::words::{self, Names};
 use crate::read::cursor::Cursor;
 use crate::read::journal_dir::OpenedJournal;
+use crate::replay::back_out::BackOut;
 use crate::replay::extent::Extent;
 use crate::replay::start::newest_snapshot;
-use crate::replay::{LogSink, replay};
+use crate::replay::{LogSink, Replayed, replay};
 use crate::scales::scale_of_record;
 use lockstep_command::output::counted;
 use lockstep_core::StateMachine;
@@ -51,6 +52,8 @@ pub struct RestorePoint {
     last_sequence: u64,
     /// If this binary cannot replay the rest of the backup: the last record whose outcome is listed.
     replayed_sequence: Option<u64>,
+    /// The binary that was backed out after the point, if that explains the difference.
+    other_binary: String,
     /// By [`Sort`].
     counts: [u64; 3],
     printed: Vec<String>,
@@ -64,6 +67,7 @@ pub fn cut(opened: &OpenedJournal, extent: &Extent) -> Result<RestorePoint, Fail
     extent.from_snapshot = newest_snapshot(opened, &extent, |_| true);
     let state_hash = {
         let (replayed, _) = replay(opened, &extent, NullSink)?;
+        check_agrees(&replayed, &tail)?;
         replayed.result(&extent)?;
         hex::encode(replayed.machine.state_hash())
     };
@@ -80,6 +84,19 @@ pub fn cut(opened: &OpenedJournal, extent: &Extent) -> Result<RestorePoint, Fail
     cut_skips(storage, tail.next_sequence - 1)?;
     cut_at(storage, &opened.meta, &opened.first_tail(), tail.position, 0).map_err(|error| cut_failure(&error))?;
     Ok(point)
+}
+
+/// Fails if a replay has met a difference that may lie before the point.
+fn check_agrees(replayed: &Replayed, point: &LogTail) -> Result<(), Failure> {
+    if replayed.differing_index.is_none() || replayed.agreed_index >= point.index {
+        return Ok(());
+    }
+    let agreed = replayed.agreed_sequence;
+    let message = format!(
+        "this binary agrees with the log only up to sequence {agreed}. Use --until {agreed}, or restore with the binary \
+         that has applied the later records; nothing was restored"
+    );
+    Err(Failure::new(ExitCode::Diverged, message))
 }
 
 /// A start without stream files replays from before the trading day. Returns whether this binary then reaches the state
@@ -134,14 +151,7 @@ fn list_rest(
     // The release that wrote the rest may be the reason for the restore. This one then knows only the requests.
     let until_index = {
         let (replayed, _) = replay(opened, extent, NullSink)?;
-        if replayed.differing_index.is_some() && replayed.agreed_index < tail.index {
-            let agreed = Cursor::after_index(opened, replayed.agreed_index)?.tail().next_sequence - 1;
-            let message = format!(
-                "this binary is known to agree with the log only up to sequence {agreed}, and differs soon after it. Use \
-                 --until {agreed}, or restore with the binary that has applied the log; nothing was restored"
-            );
-            return Err(Failure::new(ExitCode::Diverged, message));
-        }
+        check_agrees(&replayed, &tail)?;
         replayed.stopped.is_some().then(|| replayed.agreed_index.max(tail.index))
     };
     let path = opened.directory.join(LIST_NAME);
@@ -152,6 +162,11 @@ fn list_rest(
             state_hash,
             last_sequence: 0,
             replayed_sequence: None,
+            other_binary: BackOut::all(opened)
+                .iter()
+                .find(|it| it.index() > tail.index)
+                .map(BackOut::names)
+                .unwrap_or_default(),
             counts: [0; 3],
             printed: Vec::new(),
             path: path.clone(),
@@ -168,7 +183,11 @@ fn list_rest(
     let (replayed, mut rest) = replay(opened, &Extent { until_index, ..*extent }, rest)?;
     let mut cursor = Cursor::after_index(opened, replayed.machine.last_index().0)?;
     while let Some(batch) = cursor.next_batch()? {
-        rest.point.replayed_sequence = Some(replayed.machine.last_sequence().0);
+        if rest.point.replayed_sequence.replace(replayed.machine.last_sequence().0).is_none() {
+            rest.written = rest
+                .written
+                .and_then(|()| writeln!(rest.file, "WARNING: {}", rest.point.warning().unwrap_or_default()));
+        }
         rest.batch(&batch.header);
         let records = std::iter::successors(Record::parse(batch.body()).ok(), |(_, rest)| Record::parse(rest).ok());
         for (sequence, (record, _)) in (batch.header.first_sequence..).zip(records) {
@@ -197,14 +216,16 @@ impl RestorePoint {
         row(out, "left behind", format!("{}, up to sequence {}", sorts.join(", "), self.last_sequence))?;
         self.printed.iter().try_for_each(|line| writeln!(out, "  {line}"))?;
         row(out, "whole list", self.path.display())?;
-        if let Some(sequence) = self.replayed_sequence {
-            let warning = format!(
-                "this binary cannot replay the records after sequence {sequence}, so THEIR TRADES ARE NOT LISTED, and their \
-                 commands may have been refused. Export them with the binary that has applied them"
-            );
-            row(out, "warning", warning)?;
-        }
-        Ok(())
+        Ok(self.warning().map_or(Ok(()), |warning| row(out, "warning", warning))?)
+    }
+
+    fn warning(&self) -> Option<String> {
+        Some(format!(
+            "this binary cannot replay the records after sequence {}, so THEIR TRADES ARE NOT LISTED, and a command with \
+             `outcome unknown` may have been refused. Restore the whole backup with --drill, and export them there with \
+             the binary that has applied them{}",
+            self.replayed_sequence?, self.other_binary
+        ))
     }
 
     pub fn to_json(&self) -> Value {
@@ -246,7 +267,8 @@ struct Rest {
 impl Rest {
     fn list(&mut self, sort: Sort, text: &str) {
         let Some(batch) = self.batch else { return };
-        let line = format!("{} {text} (sequence {})", Utc(batch.timestamp), self.sequence);
+        let unknown = if self.point.replayed_sequence.is_some() { " [outcome unknown]" } else { "" };
+        let line = format!("{} {text} (sequence {}){unknown}", Utc(batch.timestamp), self.sequence);
         if self.written.is_ok() {
             self.written = writeln!(self.file, "{line}");
         }

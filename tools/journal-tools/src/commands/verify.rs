@@ -9,6 +9,7 @@ use crate::read::journal_dir::{ArchiveArguments, OpenedJournal};
 use crate::read::log_end::{self, LogEnd, Outcome};
 use crate::read::progress::Progress;
 use crate::read::walk::{Break, Location, SegmentFile, Visitor, walk};
+use crate::replay::back_out::BackOut;
 use crate::replay::extent::Extent;
 use crate::replay::{after_back_out, incomplete, start};
 use clap::Args;
@@ -55,6 +56,7 @@ pub fn run(arguments: &VerifyArguments, out: &mut impl Write) -> Result<(), Fail
     let mut check = Check::new(&opened);
     check.committed_index = log_end::committed_index(&opened)?;
     let mut omitted = None;
+    let mut own_back_out = None;
     if arguments.replay {
         let extent;
         (extent, omitted) = after_back_out(&opened, &Extent::default())?;
@@ -62,6 +64,11 @@ pub fn run(arguments: &VerifyArguments, out: &mut impl Write) -> Result<(), Fail
         check.replay_from = begin.tail.index;
         check.replayed_sequence = begin.tail.next_sequence;
         check.replayer = Some(begin.replayer);
+        own_back_out = BackOut::all(&opened)
+            .last()
+            .filter(|it| it.is_of_this_binary())
+            .map(|it| (it.index(), it.needs_later_binary()));
+        check.backed_out_index = own_back_out.as_ref().map_or(u64::MAX, |(index, _)| *index);
     }
     for finding in std::mem::take(&mut opened.findings) {
         check.find(finding);
@@ -86,6 +93,9 @@ pub fn run(arguments: &VerifyArguments, out: &mut impl Write) -> Result<(), Fail
     check.print(&opened, &log_end, arguments.json, out)?;
     out.flush()?;
     check.result(&log_end)?;
+    if let Some((_, why)) = own_back_out.filter(|_| check.needs_later_binary) {
+        return Err(why.into());
+    }
     if arguments.replay && check.replay_from > 0 {
         let from = check.replayed_sequence;
         return Err(incomplete(&opened, "the replay was verified only", from, omitted.as_deref()).into());
@@ -110,6 +120,9 @@ struct Check {
     /// Sequence of the first applied record.
     replayed_sequence: u64,
     diverged: bool,
+    /// The last batch that this binary has applied, if it was backed out. It is no damage if it differs afterwards.
+    backed_out_index: u64,
+    needs_later_binary: bool,
     has_key: bool,
     /// True if the walk stopped at a running node's durable position.
     durable_known: bool,
@@ -133,6 +146,8 @@ impl Check {
             committed_index: u64::MAX,
             replayed_sequence: 1,
             diverged: false,
+            backed_out_index: u64::MAX,
+            needs_later_binary: false,
             has_key: false,
             durable_known: false,
             meta: opened.meta,
@@ -178,6 +193,10 @@ impl Check {
         }
         if let Err(fatal) = replayer.apply(batch, &mut NullSink) {
             self.replayer = None;
+            if fatal.code == ExitCode::Diverged && batch.header.digest_index > self.backed_out_index {
+                self.needs_later_binary = true;
+                return;
+            }
             self.diverged = fatal.code == ExitCode::Diverged;
             let header = &batch.header;
             let finding = Finding::damage("replay", fatal.message);

@@ -66,19 +66,24 @@ impl<'a> BackOut<'a> {
         self.binaries().iter().any(|(_, hash)| *hash == own)
     }
 
-    /// Says which binary replays the records before the back-out, and how.
-    pub fn advice(&self) -> String {
+    /// Each binary that was backed out, in brackets and after a space.
+    pub fn names(&self) -> String {
         let name = |([major, minor, patch], hash): ([u16; 3], [u8; 16])| {
             format!(
                 " (release {major}.{minor}.{patch}, whose SHA-256 begins with {})",
                 hex::encode(&hash[..HASH_BYTES])
             )
         };
+        String::from_iter(self.binaries().into_iter().map(name))
+    }
+
+    /// Says which binary replays the records before the back-out, and how.
+    pub fn advice(&self) -> String {
         let sequence = self.sequence();
         format!(
             "this binary replays the records up to sequence {sequence} differently. For those, run the binary that was \
              backed out there{}, with --until {sequence} or less",
-            String::from_iter(self.binaries().into_iter().map(name))
+            self.names()
         )
     }
 

@@ -163,6 +163,9 @@ impl After {
                 let balance = views::balance_view(self.balance.as_ref()?);
                 format!("amount {amount} {asset}; now {} available, {} held", balance.available, balance.held)
             }
+            Refusal::LedgerMismatch => {
+                format!("id {id} is still unused, so afterwards repeat the command with that id")
+            }
             Refusal::SupplyExceeded => {
                 let left = Amount(Amount::MAX.0 - self.supply.0);
                 format!("amount {amount} {asset}; deposit at most {left}")

@@ -160,7 +160,7 @@ fn check_features(features: &[FeatureView], previous: BuildVersion) -> Result<()
         return Ok(());
     }
     Err(format!(
-        "release {previous} lacks these active or scheduled features: {}. First run `lockstep feature revert NAME` for each",
+        "release {previous} lacks these active or scheduled features: {}. First run `lockstep feature revert NAME` for each. If that is refused, name a release that has them",
         lacking.join(", ")
     ))
 }

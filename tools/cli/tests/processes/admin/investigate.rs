@@ -45,6 +45,8 @@ fn the_guides_show_an_order_and_the_state_at_a_time_and_restore_that_state() {
     assert_is_as_then();
     run_page("Resume trading", &node.path);
     assert!(preset.run("beta sell 0.4 BTC-USD 100000; beta balances").contains("total 0.5,"));
+    stop_cleanly(venue);
+    let venue = preset.fixture.start();
     preset.await_backup();
     stop_cleanly(venue);
     preset.lose_disk();

@@ -95,13 +95,15 @@ fn a_release_that_invents_money_pays_nothing_out_and_is_backed_out() {
     assert!(preset.run(&page.next_text("any node")).contains(blocks(LEDGER, "text")[1].trim()));
     page.close();
     wait_until("the alert ends", || fixture.counter(CounterId::LedgerFault) == 0);
-    preset.run("beta sell 0.01 BTC-USD 99000; lockstep admin withdraw BETA 5000 USD --id 4");
+    preset.run("beta sell 0.01 BTC-USD 99000; lockstep admin withdraw BETA 5000 USD --id 3");
+    preset.run("lockstep admin transfer ALFA BETA 1 USD --id 10; lockstep admin transfer BETA ALFA 1 USD --id 10");
 
     assert!(preset.run("lockstep journal trace BETA01:1").contains("executed"));
     let later = preset.exits_with(27, "lockstep journal trace ALFA01:1");
     let earlier = preset.run(&format!("{wrong} journal trace ALFA01:1 --until {}", number_after("--until", &later)));
     assert!(later.contains("executed") && earlier.contains("accepted"), "{earlier}{later}");
     preset.run("lockstep journal verify; lockstep journal replay; lockstep snapshot verify; lockstep feature history");
+    assert!(preset.exits_with(27, &format!("{wrong} journal verify --replay")).contains("was backed out"));
     preset.run("lockstep feature rehearse quantity_max=1000");
     let show_balances = || preset.run("lockstep admin show balances | grep -v sequence");
     let balances = show_balances();
@@ -187,7 +189,10 @@ fn without_a_running_release_the_guide_finds_the_last_point_on_which_the_binarie
     assert_eq!(number_after("what follows sequence", &printed), agreed);
     preset.lose_disk();
     let restored = preset.run(&format!("lockstep journal restore data --archive copy --until {agreed} --production"));
-    assert!(restored.contains("transfer ALFA BETA 5000 USD") && restored.contains("NOT LISTED"), "{restored}");
+    for text in [restored, preset.run("cat data/journal/left-behind.txt")] {
+        let parts = ["transfer ALFA BETA 5000 USD", "[outcome unknown]", "NOT LISTED"];
+        assert!(parts.iter().all(|part| text.contains(part)), "{text}");
+    }
     preset.run("sed -i 's/\"copy\"/\"new-copy\"/' venue.toml");
     let venue = preset.fixture.start();
     run_page("Resume trading", &node.path);

@@ -187,7 +187,7 @@ impl TradingMetrics {
             && let Some(it) = machine.assets().find(|it| it.sum != it.supply)
         {
             tracing::error!(
-                "the ledger does not add up at record {}: the balances of {} add up to {}, but its supply is {}. Follow \
+                "the ledger is inconsistent at record {}: the balances of {} add up to {}, but its supply is {}. Follow \
                  docs/how-to/wrong-ledger.md",
                 machine.last_sequence(),
                 it.asset,

@@ -23,6 +23,12 @@ pub const CASES: &[Case] = &[
     })
     .starting(Start::BeforeUpgrade)
     .atomic("instrument"),
+    case("activate corrections_0_5", &[], |venue| {
+        venue.activate("corrections_0_4", "on")?;
+        venue.measure_items(venue.size.firms, |venue| venue.activate("corrections_0_5", "on"))
+    })
+    .starting(Start::BeforeUpgrade)
+    .atomic("firm"),
     case("revert corrections_0_4 during a large cancel", &[], |venue| {
         venue.activate("corrections_0_4", "on")?;
         venue.measure_items(venue.size.deep, |venue| {

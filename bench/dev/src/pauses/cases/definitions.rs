@@ -101,7 +101,6 @@ pub const CASES: &[Case] = &[
         })
     }),
     case("check a booking against every firm's balance", &["BookDifference"], |venue| {
-        deposit_to_all(venue)?;
         venue.measure(|venue| {
             let id = venue.next_number().to_string();
             let booking = json!({"book_difference": {"firm": 1, "amount": "-1", "asset": "USD", "id": id}});

@@ -25,7 +25,10 @@ pub const CASES: &[Case] = &[
     .atomic("instrument"),
     case("activate corrections_0_5", &[], |venue| {
         venue.activate("corrections_0_4", "on")?;
-        venue.measure_items(venue.size.firms, |venue| venue.activate("corrections_0_5", "on"))
+        venue.measure_items(venue.size.firms, |venue| venue.activate("corrections_0_5", "on"))?;
+        venue.revert("corrections_0_5")?;
+        venue.settle()?;
+        venue.revert("corrections_0_4")
     })
     .starting(Start::BeforeUpgrade)
     .atomic("firm"),

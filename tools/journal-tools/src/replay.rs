@@ -6,6 +6,7 @@ pub(crate) mod start;
 pub(crate) mod stream_hash;
 
 use crate::print::output::Failure;
+use crate::read::cursor::Cursor;
 use crate::read::journal_dir::OpenedJournal;
 use crate::read::log_end::{self, LogEnd, Outcome};
 use crate::read::progress::Progress;
@@ -19,7 +20,6 @@ use lockstep_journal::reader::ReadOptions;
 use lockstep_journal::{BatchHeader, BatchView, LogPosition, LogTail};
 use lockstep_pipeline::engine::{apply_fatal, batch_info};
 use lockstep_pipeline::journal::read_fatal;
-use lockstep_pipeline::status::digests::DIGESTS_MAX;
 use lockstep_record::Record;
 use lockstep_record::event::{EventSink, NullSink};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -95,8 +95,6 @@ pub struct Replayed {
     pub stopped: Option<Fatal>,
     /// The last batch after which the log's digests confirm the state.
     pub agreed_index: u64,
-    /// The last record of that batch.
-    pub agreed_sequence: u64,
     /// If it stopped because it differs from the log: the first batch after which that is known.
     pub differing_index: Option<u64>,
     /// True if it stopped because of a back-out, so that another binary is needed and the state must not be shown.
@@ -170,9 +168,14 @@ impl Replayed {
 
     /// The sequence number after which no digest has confirmed the replay. `None` if it has confirmed all, or has
     /// failed.
-    pub fn not_compared_after(&self) -> Option<u64> {
+    pub fn not_compared_after(&self, opened: &OpenedJournal) -> Result<Option<u64>, Failure> {
         let is_unconfirmed = self.stopped.is_none() && self.agreed_index < self.machine.last_index().0;
-        is_unconfirmed.then_some(self.agreed_sequence)
+        is_unconfirmed.then(|| self.agreed_sequence(opened)).transpose()
+    }
+
+    /// The last record of the batch [`Self::agreed_index`].
+    pub fn agreed_sequence(&self, opened: &OpenedJournal) -> Result<u64, Failure> {
+        Ok(Cursor::after_index(opened, self.agreed_index)?.tail().next_sequence - 1)
     }
 
     /// Number of batches at the tail of a cluster node's log that are not known to be committed.
@@ -243,7 +246,6 @@ pub fn replay<S: LogSink>(opened: &OpenedJournal, extent: &Extent, sink: S) -> R
         let (rest, _) = run(opened, &Extent { from_snapshot, ..Extent::default() }, NullSink, last_index)?;
         if rest.needs_other_binary {
             (replayed.stopped, replayed.agreed_index) = (rest.stopped, rest.agreed_index);
-            replayed.agreed_sequence = rest.agreed_sequence;
             (replayed.differing_index, replayed.needs_other_binary) = (rest.differing_index, true);
         }
     }
@@ -280,8 +282,6 @@ fn run<S: LogSink>(
         done: extent.until.is_some_and(|until| until < first_sequence),
         stopped: None,
         until_agreed,
-        agreed_sequence: first_sequence - 1,
-        last_sequences: vec![0; DIGESTS_MAX],
         newest_snapshot: opened.newest_snapshot().map(|info| (info.tail.index, info.digest)),
         back_outs: &back_outs[back_outs.partition_point(|it| it.index() <= from.index)..],
     };
@@ -312,7 +312,6 @@ fn run<S: LogSink>(
     let other_binary = differs.then(|| other_binary(&back_outs, run.back_outs.len())).flatten();
     let replayed = Replayed {
         agreed_index: run.replayer.agreed_index,
-        agreed_sequence: run.agreed_sequence,
         differing_index: differs
             .then(|| run.replayer.difference().map_or(run.replayer.machine.last_index().0, |it| it.index)),
         needs_other_binary: other_binary.is_some(),
@@ -399,9 +398,6 @@ struct Run<'a, S> {
     done: bool,
     stopped: Option<Fatal>,
     until_agreed: u64,
-    agreed_sequence: u64,
-    /// The last record of each recent batch, at its index modulo the length.
-    last_sequences: Vec<u64>,
     /// Its index and its digest. It may be the only witness of the last batches, because each has an earlier one's
     /// digest.
     newest_snapshot: Option<(u64, u64)>,
@@ -425,16 +421,8 @@ impl<S: LogSink> Run<'_, S> {
         self.sink.before_batch(batch, &self.replayer.machine);
         self.sink.batch(header);
         let whole = header.next_sequence() - 1 <= self.until;
-        let agreed_before = self.replayer.agreed_index;
         let result = if whole { self.replayer.apply(batch, &mut self.sink) } else { self.apply_prefix(batch) };
         let result = result.and_then(|()| if whole { self.pass_snapshot(header.index) } else { Ok(()) });
-        let agreed = self.replayer.agreed_index;
-        if agreed == header.index {
-            self.agreed_sequence = header.next_sequence() - 1;
-        } else if agreed != agreed_before {
-            self.agreed_sequence = self.last_sequences[agreed as usize % DIGESTS_MAX];
-        }
-        self.last_sequences[header.index as usize % DIGESTS_MAX] = header.next_sequence() - 1;
         self.done = header.next_sequence() > self.until || self.replayer.agreed_index >= self.until_agreed;
         if let Err(fatal) = result {
             self.stopped = Some(fatal);

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use thiserror::Error;
 
 /// Number of digests retained, by batch index. A logged digest of an older batch is not compared.
-pub const DIGESTS_MAX: usize = 1 << 14;
+const DIGESTS_MAX: usize = 1 << 14;
 
 /// A digest in the log that differs from the calculated one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]

@@ -60,6 +60,7 @@ pub fn run(arguments: &ReplayArguments, out: &mut impl Write) -> Result<(), Fail
         details: if replayed.needs_other_binary { &[] } else { &arguments.show },
         only: Only::find(&replayed.machine, arguments.firm.as_deref(), arguments.symbol.as_deref())?,
         difference: Difference::find(&opened, &replayed)?,
+        not_compared_after: replayed.not_compared_after(&opened)?,
         opened: &opened,
         replayed: &replayed,
         streams: streams.as_ref(),

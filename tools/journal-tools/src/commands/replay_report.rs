@@ -70,6 +70,8 @@ pub struct Report<'a> {
     pub details: &'a [Detail],
     pub only: Only,
     pub difference: Option<Difference>,
+    /// See [`Replayed::not_compared_after`].
+    pub not_compared_after: Option<u64>,
     pub opened: &'a OpenedJournal,
     pub replayed: &'a Replayed,
     pub streams: Option<&'a StreamHashes>,
@@ -142,7 +144,7 @@ impl Report<'_> {
         row(out, "digest", format!("{:016x}", machine.digest()))?;
         let compared = format!("{} compared, {} too old", replayed.digests_compared, replayed.digests_too_old);
         row(out, "digests in the log", compared)?;
-        if let Some(sequence) = replayed.not_compared_after() {
+        if let Some(sequence) = self.not_compared_after {
             row(
                 out,
                 "not compared",
@@ -346,7 +348,7 @@ impl Report<'_> {
             "digest": format!("{:016x}", machine.digest()),
             "digests_compared": replayed.digests_compared,
             "digests_too_old": replayed.digests_too_old,
-            "not_compared_after": replayed.not_compared_after(),
+            "not_compared_after": self.not_compared_after,
             "open_orders": machine.open_order_count(),
             "counters": {
                 "stale": counters.stale,

@@ -67,7 +67,7 @@ pub fn cut(opened: &OpenedJournal, extent: &Extent) -> Result<RestorePoint, Fail
     extent.from_snapshot = newest_snapshot(opened, &extent, |_| true);
     let state_hash = {
         let (replayed, _) = replay(opened, &extent, NullSink)?;
-        check_agrees(&replayed, &tail)?;
+        check_agrees(opened, &replayed, &tail)?;
         replayed.result(&extent)?;
         hex::encode(replayed.machine.state_hash())
     };
@@ -87,11 +87,11 @@ pub fn cut(opened: &OpenedJournal, extent: &Extent) -> Result<RestorePoint, Fail
 }
 
 /// Fails if a replay has met a difference that may lie before the point.
-fn check_agrees(replayed: &Replayed, point: &LogTail) -> Result<(), Failure> {
+fn check_agrees(opened: &OpenedJournal, replayed: &Replayed, point: &LogTail) -> Result<(), Failure> {
     if replayed.differing_index.is_none() || replayed.agreed_index >= point.index {
         return Ok(());
     }
-    let agreed = replayed.agreed_sequence;
+    let agreed = replayed.agreed_sequence(opened)?;
     let message = format!(
         "this binary agrees with the log only up to sequence {agreed}. Use --until {agreed}, or restore with the binary \
          that has applied the later records; nothing was restored"
@@ -151,7 +151,7 @@ fn list_rest(
     // The release that wrote the rest may be the reason for the restore. This one then knows only the requests.
     let until_index = {
         let (replayed, _) = replay(opened, extent, NullSink)?;
-        check_agrees(&replayed, &tail)?;
+        check_agrees(opened, &replayed, &tail)?;
         replayed.stopped.is_some().then(|| replayed.agreed_index.max(tail.index))
     };
     let path = opened.directory.join(LIST_NAME);

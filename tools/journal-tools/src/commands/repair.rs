@@ -6,7 +6,7 @@
 //! a log buffer that belongs to another directory.
 
 use crate::arguments::JournalArguments;
-use crate::print::output::{Failure, row};
+use crate::print::output::{Failure, row, storage_failure};
 use crate::read::journal_dir::{self, OpenedJournal};
 use crate::read::log_end;
 use crate::read::walk::{Location, Visitor, walk};
@@ -79,7 +79,7 @@ pub fn run(arguments: &RepairArguments, out: &mut impl Write) -> Result<(), Fail
 
 fn take(arguments: &RepairArguments, directory: &Path, out: &mut impl Write) -> Result<(), Failure> {
     let path = journal_dir::locate(directory)?;
-    let failed = |error: StorageError| Failure::new(storage_code(&error), error.to_string());
+    let failed = |error: StorageError| storage_failure(&error);
     let options = OpenOptions { policy: AcknowledgementPolicy::Local, allow_volatile: true };
     let storage = DirectStorage::open(&path).map_err(failed)?;
     let held = JournalDirectory::open(storage, options).map_err(|error| directory_fatal(&error))?;

@@ -2,13 +2,12 @@
 
 use super::finding::Finding;
 use super::journal_dir::OpenedJournal;
-use crate::print::output::Failure;
+use crate::print::output::{Failure, storage_failure};
 use clap::Args;
 use lockstep_core::Capacity;
 use lockstep_journal::seal::{Hash, Seal, SealError, SealKey, SealKind, SealReport, find_losses, verify_seals};
 use lockstep_journal::snapshot::SnapshotFile;
 use lockstep_journal::storage::exists;
-use lockstep_pipeline::journal::storage_code;
 use lockstep_runtime::fatal::ExitCode;
 use lockstep_storage::snapshot::{Unusable, load};
 use serde_json::{Value, json};
@@ -52,7 +51,7 @@ impl Integrity {
             match loaded {
                 Ok(_) => self.snapshots += 1,
                 Err(Unusable::File(lockstep_journal::snapshot::SnapshotError::Storage(error))) => {
-                    return Err(Failure::new(storage_code(&error), error.to_string()));
+                    return Err(storage_failure(&error));
                 }
                 Err(unusable) => {
                     let mut finding = Finding::damage("snapshot", unusable.to_string()).row("R22");
@@ -93,7 +92,7 @@ impl Integrity {
                 match report {
                     Ok(report) => self.take(kind, report),
                     Err(SealError::Storage(error)) => {
-                        return Err(Failure::new(storage_code(&error), error.to_string()));
+                        return Err(storage_failure(&error));
                     }
                     Err(error) => self.findings.push(Finding::damage("seal", error.to_string())),
                 }

@@ -1,7 +1,7 @@
 //! Locates a journal directory and reads its metadata, without modifying or locking it.
 
 use super::finding::Finding;
-use crate::print::output::Failure;
+use crate::print::output::{Failure, storage_failure};
 use clap::Args;
 use lockstep_journal::archive::{Archive, ArchiveKind, LayeredStorage, archive_location};
 use lockstep_journal::directory::{HardStateError, HardStateLoad, JournalMeta, LOCK_NAME, META_NAME, read_meta};
@@ -82,7 +82,7 @@ pub fn open(directory: &Path, log_buffer: Option<&Path>) -> Result<OpenedJournal
     let dir = locate(directory)?;
     let mut storage = LayeredStorage::new(direct(&dir)?);
     if holder(&dir).is_some() {
-        storage = storage.pin().map_err(|error| Failure::new(storage_code(&error), error.to_string()))?;
+        storage = storage.pin().map_err(|error| storage_failure(&error))?;
     }
     open_storage(dir, storage, log_buffer)
 }
@@ -107,7 +107,7 @@ pub fn open_with_archive(
         return Ok(opened);
     }
     let noted = archive_location(journal.journal());
-    let noted = noted.map_err(|error| Failure::new(storage_code(&error), error.to_string()))?;
+    let noted = noted.map_err(|error| storage_failure(&error))?;
     let Some(dir) = noted else {
         return Ok(opened);
     };
@@ -121,7 +121,7 @@ pub fn open_with_archive(
 }
 
 fn direct(directory: &Path) -> Result<DirectStorage, Failure> {
-    DirectStorage::open(directory).map_err(|error| Failure::new(storage_code(&error), error.to_string()))
+    DirectStorage::open(directory).map_err(|error| storage_failure(&error))
 }
 
 /// The journal together with an archive, which must belong to it.
@@ -164,7 +164,7 @@ fn open_storage(
     let hard_state = hard_state(&storage, &meta, &segments, &mut findings)?;
     let holder = holder(&directory);
     let snapshots = snapshots(&storage)?;
-    let floors = snapshot::floors(&storage).map_err(|error| Failure::new(storage_code(&error), error.to_string()))?;
+    let floors = snapshot::floors(&storage).map_err(|error| storage_failure(&error))?;
     let mut opened = OpenedJournal {
         directory,
         storage,
@@ -407,16 +407,14 @@ pub fn locate(directory: &Path) -> Result<PathBuf, Failure> {
 }
 
 fn snapshots(storage: &LayeredStorage) -> Result<Vec<SnapshotEntry>, Failure> {
-    let indices = snapshot::list(storage).map_err(|error| Failure::new(storage_code(&error), error.to_string()))?;
+    let indices = snapshot::list(storage).map_err(|error| storage_failure(&error))?;
     let entries = indices.into_iter().map(|index| SnapshotEntry { index, info: OnceLock::new() });
     Ok(entries.collect())
 }
 
 fn numbers(storage: &LayeredStorage) -> Result<Vec<u64>, Failure> {
     // Any length is valid here, because only names are read.
-    SegmentSource::new(storage.clone(), SEGMENT_DATA_LENGTH_MIN)
-        .numbers()
-        .map_err(|error| Failure::new(storage_code(&error), error.to_string()))
+    SegmentSource::new(storage.clone(), SEGMENT_DATA_LENGTH_MIN).numbers().map_err(|error| storage_failure(&error))
 }
 
 /// Reads the journal's identity from the meta file, or failing that from a segment header.

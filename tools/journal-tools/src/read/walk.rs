@@ -5,7 +5,7 @@
 
 use super::journal_dir::OpenedJournal;
 use super::read_ahead::{ReadAhead, VerifiedOffsets};
-use crate::print::output::Failure;
+use crate::print::output::{Failure, storage_failure};
 use lockstep_journal::batch::{BATCH_MAGIC, OrderError};
 use lockstep_journal::directory::JournalMeta;
 use lockstep_journal::reader::EndReason;
@@ -15,7 +15,6 @@ use lockstep_journal::{
     BATCH_ALIGNMENT, BATCH_HEADER_LENGTH, BLOCK_LENGTH, BatchError, BatchHeader, BatchView, HeaderBlockError,
     LogPosition, LogTail, all_zero,
 };
-use lockstep_pipeline::journal::storage_code;
 
 /// The location of a batch on disk.
 #[derive(Clone, Copy, Debug)]
@@ -193,7 +192,7 @@ impl<S: Storage> Walk<'_, S> {
         match map_segment(self.storage, number, self.last) {
             Ok(bytes) => Ok(Some(bytes)),
             Err(StorageError::NotFound { .. }) => Ok(None),
-            Err(error) => Err(Failure::new(storage_code(&error), error.to_string())),
+            Err(error) => Err(storage_failure(&error)),
         }
     }
 

@@ -44,6 +44,21 @@ pub fn put_text(bytes: &[u8], out: &mut Vec<u8>) {
     }
 }
 
+/// Like [`put_text`], for a file that may be opened in a spreadsheet. It also escapes a first character that begins a
+/// formula, and the semicolon, at which some locales begin a new cell. The backslash is escaped so that every `\xNN`
+/// stands for one byte.
+pub fn put_spreadsheet_text(bytes: &[u8], out: &mut Vec<u8>) {
+    for (index, byte) in bytes.trim_ascii_spaces().iter().enumerate() {
+        let begins_formula = index == 0 && b"=+-@".contains(byte);
+        if (b' '..=b'~').contains(byte) && !begins_formula && !b";\\".contains(byte) {
+            out.push(*byte);
+        } else {
+            // Writing to a Vec cannot fail.
+            drop(std::io::Write::write_fmt(out, format_args!("\\x{byte:02x}")));
+        }
+    }
+}
+
 trait Padded {
     fn trim_ascii_spaces(&self) -> &Self;
 }

@@ -3,6 +3,7 @@
 
 use super::table::{Cell, ColumnType, Table, TableWriter};
 use super::{NewFile, Written};
+use crate::print::fields::put_spreadsheet_text;
 use crate::print::output::Failure;
 use lockstep_runtime::notation::utc::Utc;
 use std::io::{self, Write};
@@ -30,6 +31,7 @@ impl CsvWriter {
             match (cell, column.holds) {
                 (Cell::Number(number), ColumnType::Time) => write!(text, "{}", Utc(*number))?,
                 (Cell::Number(number), _) => write!(text, "{number}")?,
+                (Cell::Wire(bytes), _) => put_spreadsheet_text(bytes, text),
                 (cell, _) => cell.put(text),
             }
             self.csv.write_field(text)?;
@@ -81,5 +83,31 @@ mod tests {
         let written = std::fs::read_to_string(writer.finish().unwrap().path).unwrap();
         let expected = format!("\nAAPL,\"a,b\",\"say \"\"x\"\"\"{}\n", ",".repeat(count - 3));
         assert!(written.ends_with(&expected), "{written}");
+    }
+
+    /// Regression: a client's id `=HYPERLINK(…)` was a formula for whoever opened the export in a spreadsheet.
+    #[test]
+    fn text_from_a_client_is_no_formula_and_stays_distinct() {
+        let cases = [
+            ("=1+1", r"\x3d1+1"),
+            ("  +1 ", r"\x2b1"),
+            ("-1", r"\x2d1"),
+            ("@A1", r"\x40A1"),
+            ("\t=1", r"\x09=1"),
+            ("a;=1", r"a\x3b=1"),
+            (r"\x3d1+1", r"\x5cx3d1+1"),
+            ("order-1=@+", "order-1=@+"),
+        ];
+        let directory = tempfile::tempdir().unwrap();
+        let file = NewFile::create(directory.path(), "trades.csv").unwrap();
+        let mut writer = Box::new(CsvWriter::new(file, Table::Trades).unwrap());
+        for (id, _) in cases {
+            let mut cells = vec![Cell::Empty; Table::Trades.columns().len()];
+            cells[0] = Cell::Wire(id.as_bytes());
+            writer.row(&cells).unwrap();
+        }
+        let written = std::fs::read_to_string(writer.finish().unwrap().path).unwrap();
+        let cells = Vec::from_iter(written.lines().skip(1).map(|line| line.trim_end_matches(',')));
+        assert_eq!(cells, cases.map(|(_, cell)| cell));
     }
 }

@@ -10,6 +10,10 @@ use serde::{Deserialize, Serialize};
 /// Limits the memory of an order.
 const BYTES_MAX: usize = 1024;
 
+/// The values of PartyRole (452) that belong to the broker itself: executing, clearing and entering firm, executing
+/// trader and system, and entering trader.
+const BROKER_ROLES: [&[u8]; 6] = [b"1", b"4", b"7", b"12", b"16", b"36"];
+
 /// Tags and values as they are sent. Empty for most requests, and then without an allocation.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Echo(Vec<(u32, Vec<u8>)>);
@@ -64,6 +68,14 @@ impl Echo {
 
     pub fn account(&self) -> Option<&[u8]> {
         self.fields(Part::Account).next().map(|field| &field.1[..])
+    }
+
+    /// Whether Parties may name a customer, and no Account does. A party without a role may be a customer.
+    pub fn names_customer_only_in_parties(&self) -> bool {
+        let parties = self.0.iter().filter(|(tag, _)| *tag == tag::PARTY_ID);
+        let of_broker =
+            self.0.iter().filter(|(tag, role)| *tag == tag::PARTY_ROLE && BROKER_ROLES.contains(&&role[..]));
+        self.account().is_none() && parties.count() > of_broker.count()
     }
 
     pub fn is_empty(&self) -> bool {

@@ -214,6 +214,11 @@ impl Orders {
             return refuse(Reason::Stale, "the user has entered orders elsewhere since this request; send it again");
         }
         let symbol = self.symbol_in_scope(held, request)?.unwrap_or([b' '; 8]);
+        if self.account_is_firm && request.echo.names_customer_only_in_parties() {
+            let text =
+                "Parties (453) selects no orders; name the customer in Account (1), or omit both to cancel for all";
+            return refuse(Reason::UnknownAccount, text);
+        }
         let firm = self.named_firm(&request.echo)?.unwrap_or(BLANK_FIRM);
         let message = MassCancel { user_ref_num: self.unused_number()?, firm, symbol };
         let mut options = AppendageBuffer::new();

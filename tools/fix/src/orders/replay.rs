@@ -103,6 +103,7 @@ impl Replay {
                 }
             }
             Request::MassCancel(request) if request.id.len() > ClientOrderId::LENGTH_MAX => {}
+            Request::MassCancel(request) if account_is_firm && request.echo.names_customer_only_in_parties() => {}
             Request::MassCancel(request) if !held.may_be_repeated && !request.is_from_earlier_logon => {
                 for order in &self.open_orders {
                     if order.is_in_scope(request) && may_change(order, &request.echo) {

@@ -66,6 +66,21 @@ fn a_mass_request_selects_one_customer_or_all() {
     rig.send("35=q|11=d|530=7").expect(&["35=r|531=7", "11=a|150=4|1=ANN"]);
 }
 
+/// Regression: it cancelled the orders of all customers.
+#[test]
+fn a_mass_cancel_that_names_its_customer_only_in_parties_is_refused() {
+    let mut rig = broker();
+    for (id, parties) in
+        ["453=1|448=BOBS|452=3", "453=1|448=BOBS", "453=2|448=me|452=36|448=BOBS|452=24"].iter().enumerate()
+    {
+        rig.send(&format!("35=q|11=c{id}|{parties}|530=7")).expect(&["35=r|531=0|58=~Account (1)"]);
+    }
+    rig.disconnect().log_in_without_state(0).send("35=q|11=d|453=1|448=BOBS|452=3|530=7");
+    rig.expect(&["11=a|150=D", "11=b|150=D", "35=r|531=0"]);
+    rig.send("35=q|11=e|1=BOBS|453=1|448=BOBS|452=3|530=7").expect(&["35=r|531=7", "11=b|150=4"]);
+    rig.send("35=q|11=f|453=1|448=me|452=36|530=7").expect(&["35=r|531=7", "11=a|150=4"]);
+}
+
 #[test]
 fn a_translator_without_state_learns_the_accounts_from_the_venue() {
     let mut rig = broker();

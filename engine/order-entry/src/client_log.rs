@@ -67,7 +67,9 @@ impl<S: StreamSource> OrderEntry<S> {
         };
         let user = *login.user.padded();
         let bucket = match why {
-            LoginRefusal::UnknownUser | LoginRefusal::TooMany => &mut self.client_log.unauthenticated,
+            LoginRefusal::UnknownUser | LoginRefusal::TooMany | LoginRefusal::Revoked => {
+                &mut self.client_log.unauthenticated
+            }
             LoginRefusal::WrongPassword | LoginRefusal::NotRetained | LoginRefusal::Session(_) => {
                 &mut self.client_log.participants
             }

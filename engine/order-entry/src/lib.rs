@@ -165,6 +165,8 @@ struct PendingLogin {
     password: Zeroizing<Password>,
     /// True if there were too many failures before this login.
     is_limited: bool,
+    /// The same if the user turns out to be an API key.
+    is_limited_as_key: bool,
     /// [`Credential::sequence`](passwords::Credential::sequence) of the credential against which the password was
     /// verified.
     credential_sequence: u64,

@@ -27,6 +27,7 @@ impl<S: StreamSource> OrderEntry<S> {
         let peer = connection.peer;
         let user = request.user();
         let allowance = self.limits.allowance(user.padded(), peer.ip(), self.now_ns);
+        let is_limited_as_key = self.limits.is_key_limited(user.padded(), peer.ip(), self.now_ns);
         let Some(connection) = self.connection(id) else {
             return;
         };
@@ -35,6 +36,7 @@ impl<S: StreamSource> OrderEntry<S> {
             user,
             password: request.password().into(),
             is_limited: allowance == Allowance::CacheOnly,
+            is_limited_as_key,
             credential_sequence: 0,
         });
         // Keep watching for a disconnect: hashing for a client that is gone would delay other
@@ -73,6 +75,7 @@ impl<S: StreamSource> OrderEntry<S> {
             user: login.user,
             password: login.password.clone(),
             is_limited: login.is_limited,
+            is_limited_as_key: login.is_limited_as_key,
         };
         self.verifier.request(request)
     }
@@ -96,7 +99,7 @@ impl<S: StreamSource> OrderEntry<S> {
                         self.wait(Waiting::Login(id, SessionId(session)));
                     }
                 }
-                Finding::Wrong | Finding::Limited => {
+                Finding::Wrong | Finding::Limited | Finding::Revoked => {
                     self.log_rejection(id, refusal(&verdict));
                     self.reject_login(id, LoginRejectReason::NotAuthorized, out);
                 }
@@ -111,8 +114,9 @@ impl<S: StreamSource> OrderEntry<S> {
         let ip = verdict.address;
         match verdict.finding {
             Finding::Right(_) | Finding::Cached(_) => self.limits.record_success(user, ip, now_ns),
-            // An API key's password has 60 random bits, so a limit for its user would only let others lock it out.
-            Finding::Wrong => self.limits.record_failure(user, verdict.is_known && !verdict.is_api_key, ip, now_ns),
+            Finding::Wrong if verdict.is_api_key => self.limits.record_key_failure(user, ip, now_ns),
+            Finding::Wrong => self.limits.record_failure(user, verdict.is_known, ip, now_ns),
+            Finding::Revoked => {}
             Finding::Limited => self.counters.logins_limited.add(1),
         }
         let is_hashed = matches!(verdict.finding, Finding::Right(_) | Finding::Wrong);
@@ -265,6 +269,7 @@ impl<S: StreamSource> OrderEntry<S> {
 fn refusal(verdict: &Verdict) -> LoginRefusal {
     match (verdict.finding, verdict.is_known) {
         (Finding::Limited, _) => LoginRefusal::TooMany,
+        (Finding::Revoked, _) => LoginRefusal::Revoked,
         (_, true) => LoginRefusal::WrongPassword,
         (_, false) => LoginRefusal::UnknownUser,
     }

@@ -2,6 +2,7 @@
 //! lost when rings are full or clients are slow.
 
 mod admission;
+mod api_keys;
 mod gateway;
 mod overload;
 mod turns;

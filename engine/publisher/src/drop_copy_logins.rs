@@ -125,6 +125,7 @@ impl DropCopyLogins {
                 Err(if verdict.is_known { "wrong password" } else { "unknown or suspended user" })
             }
             Finding::Limited => Err("too many failed logins"),
+            Finding::Revoked => Err("wrong password"),
         };
         match outcome {
             Ok(session) => self.grant(verdict, session),
@@ -189,6 +190,7 @@ impl Authenticator for DropCopyLogins {
             user,
             password: request.password().into(),
             is_limited: allowance == Allowance::CacheOnly,
+            is_limited_as_key: allowance == Allowance::CacheOnly,
         });
     }
 

@@ -5,6 +5,9 @@
 //! attacker cannot lock a user out at the address of that user's last login: the user's failure
 //! count does not apply there, and a hit in the login cache (`passwords/cache.rs`) is always
 //! accepted. The tables have a fixed size, so addresses that overflow them share one count.
+//!
+//! The keys of the trading API have a rule of their own ([`LoginLimits::is_key_limited`]), because many customers share
+//! an address, and their bots keep using credentials that have been replaced.
 
 use crate::passwords::network_of;
 use lockstep_api::config::LoginsConfig;
@@ -53,6 +56,10 @@ struct AddressEntry {
     failures: Tally,
 }
 
+/// So many wrong passwords for an API key mean that someone is guessing. The trading API repeats a replaced key's login
+/// with a backoff, which stays below this.
+const KEY_FAILURES_MAX: u32 = 10;
+
 /// Number of entries in one set of the address table.
 const WAYS: usize = 8;
 
@@ -84,6 +91,12 @@ pub enum Allowance {
 
 fn reached(tally: Tally, max: u32) -> bool {
     max != 0 && tally.count >= max
+}
+
+/// The entry of the address table that counts the failures of API keys. The complement of a network that is in use is
+/// no such network.
+fn network_for_keys(address: IpAddr) -> u64 {
+    !network_of(address)
 }
 
 impl LoginLimits {
@@ -149,10 +162,30 @@ impl LoginLimits {
     pub fn record_failure(&mut self, user: &[u8; 6], against_user: bool, address: IpAddr, now_ns: u64) {
         self.failures(network_of(address), now_ns).0.add(now_ns);
         if against_user {
-            let entry = self.users.entry(*user).or_default();
-            entry.failures.decay(now_ns, self.failure_period_ns);
-            entry.failures.add(now_ns);
+            self.record_user_failure(user, now_ns);
         }
+    }
+
+    /// Returns whether no password may be hashed for `user`, if that is an API key. That takes many wrong passwords both
+    /// for this key and from this address. So neither other keys at the address nor guesses from elsewhere lock it out.
+    pub fn is_key_limited(&mut self, user: &[u8; 6], address: IpAddr, now_ns: u64) -> bool {
+        let Some(entry) = self.users.get_mut(user) else { return false };
+        entry.failures.decay(now_ns, self.failure_period_ns);
+        let address_failures_max = self.config.address_failures_max;
+        reached(entry.failures, KEY_FAILURES_MAX)
+            && reached(*self.failures(network_for_keys(address), now_ns).0, address_failures_max)
+    }
+
+    /// Counts a wrong password of an API key. It does not limit the other sessions at that address.
+    pub fn record_key_failure(&mut self, user: &[u8; 6], address: IpAddr, now_ns: u64) {
+        self.failures(network_for_keys(address), now_ns).0.add(now_ns);
+        self.record_user_failure(user, now_ns);
+    }
+
+    fn record_user_failure(&mut self, user: &[u8; 6], now_ns: u64) {
+        let entry = self.users.entry(*user).or_default();
+        entry.failures.decay(now_ns, self.failure_period_ns);
+        entry.failures.add(now_ns);
     }
 
     /// Counts a correct password.
@@ -225,6 +258,21 @@ mod tests {
         assert!(limits.allows(&ALICE, v4(1), SECOND));
         assert!(limits.allows(&BOB, v4(20), SECOND));
         assert!(limits.allows(&ALICE, v4(20), 2 * SECOND));
+    }
+
+    #[test]
+    fn an_api_key_is_limited_only_where_its_own_password_is_guessed() {
+        let mut limits = limits();
+        for _ in 0..KEY_FAILURES_MAX {
+            assert!(!limits.is_key_limited(&ALICE, v4(1), SECOND));
+            limits.record_key_failure(&ALICE, v4(1), SECOND);
+        }
+        assert!(limits.is_key_limited(&ALICE, v4(1), SECOND));
+        assert!(!limits.is_key_limited(&ALICE, v4(2), SECOND), "another address");
+        limits.record_key_failure(&BOB, v4(1), SECOND);
+        assert!(!limits.is_key_limited(&BOB, v4(1), SECOND), "another key");
+        assert!(limits.allows(b"CAROL ", v4(1), SECOND), "an ordinary session");
+        assert!(!limits.is_key_limited(&ALICE, v4(1), 2 * SECOND), "one has decayed");
     }
 
     #[test]

@@ -15,6 +15,7 @@ use argon2::Argon2;
 use argon2::password_hash::PasswordVerifier;
 use argon2::password_hash::phc::PasswordHash;
 use lockstep_api::config::Secret;
+use lockstep_api::config::values::api_key::KeyMark;
 use lockstep_core::Access;
 use lockstep_record::Sequence;
 use lockstep_wire::soup::{Password, User};
@@ -48,6 +49,11 @@ impl Credential {
             sequence: logged.sequence.0,
             other_user_until: logged.other_user_until,
         })
+    }
+
+    /// `None` unless the session is a key of the trading API.
+    fn key_mark(&self) -> Option<KeyMark> {
+        KeyMark::parse(self.password_argon2id.expose())
     }
 }
 
@@ -164,6 +170,8 @@ pub struct Request {
     /// True if there were too many failures. No hash is then calculated, and only a cache hit from
     /// the user's usual network is accepted.
     pub is_limited: bool,
+    /// It takes the place of `is_limited` if the user is an API key.
+    pub is_limited_as_key: bool,
 }
 
 /// The unit in which addresses are counted: an IPv4 address, or an IPv6 /64.

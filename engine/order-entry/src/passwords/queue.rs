@@ -3,7 +3,7 @@
 //! A hash takes about 50 ms of a core, so none is wasted: a login whose connection is closed is
 //! skipped, and two logins of one user never run at the same time. Logins of users and networks
 //! without wrong passwords come first, oldest first, so clients with wrong passwords do not delay
-//! those with correct ones.
+//! those with correct ones. Among equals, API keys come last, because thousands of them can log in at once.
 
 use super::{Request, network_of};
 use std::collections::BTreeMap;
@@ -18,6 +18,7 @@ struct Waiting {
     request: Request,
     user: [u8; 6],
     network: u64,
+    is_api_key: bool,
 }
 
 /// Logins that wait for a hash. At most one for each live connection.
@@ -41,10 +42,10 @@ pub(super) struct Taken {
 
 impl HashQueue {
     /// Adds a login. `is_known`: the user exists.
-    pub fn push(&mut self, request: Request, is_known: bool) {
+    pub fn push(&mut self, request: Request, is_known: bool, is_api_key: bool) {
         let user = if is_known { *request.user.padded() } else { UNKNOWN_USER };
         let network = network_of(request.address);
-        self.waiting.push(Waiting { request, user, network });
+        self.waiting.push(Waiting { request, user, network, is_api_key });
     }
 
     /// Takes the login that is hashed next. Removes logins whose connection is closed.
@@ -52,8 +53,8 @@ impl HashQueue {
         self.waiting.retain(|waiting| is_live(waiting.request.connection));
         let free = |(_, waiting): &(usize, &Waiting)| !self.in_progress.contains(&waiting.user);
         let (index, _) =
-            self.waiting.iter().enumerate().filter(free).min_by_key(|(_, waiting)| self.wasted(waiting))?;
-        let Waiting { request, user, network } = self.waiting.remove(index);
+            self.waiting.iter().enumerate().filter(free).min_by_key(|(_, it)| (self.wasted(it), it.is_api_key))?;
+        let Waiting { request, user, network, .. } = self.waiting.remove(index);
         self.in_progress.push(user);
         Some(Taken { request, user, network })
     }
@@ -103,6 +104,7 @@ mod tests {
             user: User::new(user).unwrap(),
             password: Password::new("x").unwrap().into(),
             is_limited: false,
+            is_limited_as_key: false,
         }
     }
 
@@ -122,7 +124,7 @@ mod tests {
     fn logins_of_closed_connections_are_skipped() {
         let mut queue = HashQueue::default();
         for connection in 0..100 {
-            queue.push(request(connection, &format!("M{connection}"), 1), true);
+            queue.push(request(connection, &format!("M{connection}"), 1), true, false);
         }
         assert_eq!(order(&mut queue, |c| c >= 97), [97, 98, 99]);
         assert!(queue.waiting.is_empty());
@@ -133,12 +135,12 @@ mod tests {
     fn login_flood_delays_participants_by_two_hashes() {
         let mut queue = HashQueue::default();
         for connection in 0..50 {
-            queue.push(request(connection, &format!("X{connection}"), 66), false);
-            queue.push(request(100 + connection, &format!("V{connection}"), 66), true);
+            queue.push(request(connection, &format!("X{connection}"), 66), false, false);
+            queue.push(request(100 + connection, &format!("V{connection}"), 66), true, false);
         }
         // One participant shares the attacker's address.
         for (connection, host) in [(200, 1), (201, 66), (202, 2)] {
-            queue.push(request(connection, &format!("M{connection}"), host), true);
+            queue.push(request(connection, &format!("M{connection}"), host), true, false);
         }
         let order = order(&mut queue, |_| true);
         let position = |connection| order.iter().position(|c| *c == connection).unwrap();
@@ -148,10 +150,19 @@ mod tests {
     }
 
     #[test]
+    fn returning_api_keys_do_not_delay_another_session() {
+        let mut queue = HashQueue::default();
+        for connection in 0..3 {
+            queue.push(request(connection, &format!("M{connection}"), 1), true, connection != 2);
+        }
+        assert_eq!(order(&mut queue, |_| true), [2, 0, 1]);
+    }
+
+    #[test]
     fn one_hash_serves_all_logins_of_a_user() {
         let mut queue = HashQueue::default();
         for connection in 1..=3 {
-            queue.push(request(connection, "M", 1), true);
+            queue.push(request(connection, "M", 1), true, false);
         }
         let taken = queue.take(|_| true).unwrap();
         assert!(queue.take(|_| true).is_none());
@@ -163,11 +174,11 @@ mod tests {
     #[test]
     fn wasted_hash_table_is_bounded() {
         let mut queue = HashQueue::default();
-        queue.push(request(0, "LAST", 250), true);
+        queue.push(request(0, "LAST", 250), true, false);
         for n in 0..10_000_u64 {
             let mut attacker = request(n + 1, "X", 1);
             attacker.address = Ipv4Addr::from_bits(n as u32 + 1).into();
-            queue.push(attacker, false);
+            queue.push(attacker, false, false);
             let taken = queue.take(|c| c != 0 || n > 0).unwrap();
             queue.finish(&taken, false);
             assert!(queue.wasted_by_network.len() <= WASTED_MAX);

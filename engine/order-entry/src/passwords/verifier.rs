@@ -7,7 +7,6 @@
 use super::queue::{HashQueue, Taken};
 use super::{Credential, LoginCache, Passwords, Request, is_right};
 use crate::passwords::cache::Lookup;
-use lockstep_api::config::values::api_key::KeyMark;
 use lockstep_api::config::{HashCost, hash_password};
 use lockstep_net::{ConnectionId, Waker};
 use lockstep_runtime::agent::Now;
@@ -51,6 +50,8 @@ pub enum Finding {
     Wrong,
     /// There were too many failures and no cache hit, so no hash was calculated.
     Limited,
+    /// The user is a revoked API key. It has no password that could be guessed, so no hash was calculated.
+    Revoked,
 }
 
 /// The parts from which a verifier is built.
@@ -199,23 +200,28 @@ impl Shared {
     /// Serves a login from the cache, or queues it for a hash.
     fn receive(&self, request: Request) {
         let credential = self.passwords.find(&request.user);
+        let key_mark = credential.as_ref().and_then(Credential::key_mark);
+        if key_mark.is_some_and(|mark| mark.is_revoked) {
+            return self.respond(&request, credential.as_ref(), Finding::Revoked);
+        }
+        let is_limited = if key_mark.is_some() { request.is_limited_as_key } else { request.is_limited };
         if let Some(credential) = &credential {
             let password = &request.password;
             let address = request.address;
             let lookup = self.cache.check(credential, password, address);
-            if lookup == Lookup::HitFromUsualNetwork || lookup == Lookup::Hit && !request.is_limited {
+            if lookup == Lookup::HitFromUsualNetwork || lookup == Lookup::Hit && !is_limited {
                 self.cache.insert(credential, password, address);
                 return self.respond(&request, Some(credential), Finding::Cached(credential.session));
             }
         }
-        if request.is_limited {
+        if is_limited {
             return self.respond(&request, credential.as_ref(), Finding::Limited);
         }
         let id = ConnectionId(request.connection);
         if let Some(cache_miss) = self.cache_miss.get(id.slot() as usize) {
             cache_miss.store(id.generation(), Ordering::Release);
         }
-        self.unhashed().queue.push(request, credential.is_some());
+        self.unhashed().queue.push(request, credential.is_some(), key_mark.is_some());
         self.changed.notify_one();
     }
 
@@ -225,7 +231,7 @@ impl Shared {
             address: request.address,
             user: request.user,
             is_known: known.is_some(),
-            is_api_key: known.is_some_and(|it| KeyMark::parse(it.password_argon2id.expose()).is_some()),
+            is_api_key: known.and_then(Credential::key_mark).is_some(),
             finding,
             credential_sequence: known.map_or(0, |credential| credential.sequence),
             other_user_until: known.map_or(0, |credential| credential.other_user_until),
@@ -376,6 +382,7 @@ mod tests {
             user: User::new(user).unwrap(),
             password: Password::new(password).unwrap().into(),
             is_limited: false,
+            is_limited_as_key: false,
         }
     }
 

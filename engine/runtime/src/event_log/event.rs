@@ -18,6 +18,7 @@ pub enum LoginRefusal {
     UnknownUser,
     WrongPassword,
     TooMany,
+    Revoked,
     NotRetained,
     /// The state machine refused it.
     Session(LoginRejectReason),
@@ -29,6 +30,7 @@ impl LoginRefusal {
             Self::UnknownUser => "no such user",
             Self::WrongPassword => "wrong password",
             Self::TooMany => "rate limited after too many logins or failures",
+            Self::Revoked => "the API key is revoked",
             Self::NotRetained => "the requested sequence number is older than the retained streams",
             Self::Session(LoginRejectReason::NotAuthorized) => "the session is not defined",
             Self::Session(_) => "the requested session or sequence number is not available, or no day is open",

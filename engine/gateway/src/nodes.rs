@@ -197,7 +197,8 @@ impl Nodes {
             } else if is_requested && cx.clock.age_ns(watch.sent_ns) >= cx.heartbeat_ns() {
                 watch.sent_ns = now_ns;
                 let mut heartbeat = [0; link::PACKET_LENGTH_MAX];
-                let length = GatewayPacket::Release(RELEASE).encode(&mut heartbeat);
+                let mut length = GatewayPacket::Release(RELEASE).encode(&mut heartbeat);
+                length += GatewayPacket::ClientsMax(cx.settings.clients_max).encode(&mut heartbeat[length..]);
                 if driver.send_capacity(watch.id) >= length {
                     driver.send(watch.id, &heartbeat[..length]);
                 }

@@ -70,9 +70,10 @@ impl<S: StreamSource> OrderEntry<S> {
             LoginRefusal::UnknownUser | LoginRefusal::TooMany | LoginRefusal::Revoked => {
                 &mut self.client_log.unauthenticated
             }
-            LoginRefusal::WrongPassword | LoginRefusal::NotRetained | LoginRefusal::Session(_) => {
-                &mut self.client_log.participants
-            }
+            LoginRefusal::WrongPassword
+            | LoginRefusal::KeysFull
+            | LoginRefusal::NotRetained
+            | LoginRefusal::Session(_) => &mut self.client_log.participants,
         };
         if let Some(suppressed) = bucket.take(self.now_ns) {
             emit(LogEvent::LoginRefused { user, address, why, suppressed });

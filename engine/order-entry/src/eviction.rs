@@ -1,7 +1,8 @@
 //! Admits a new connection when all slots are in use, by evicting one that has not logged in.
 //!
 //! `EvictionClass` orders the classes of connections for eviction. Within a class, the network with the
-//! most connections loses its oldest. Logged-in sessions are never evicted.
+//! most connections loses its oldest. Logged-in sessions are never evicted here; `limits/api_keys.rs`
+//! has the rule for API keys.
 //!
 //! A client whose password is in the login cache is at risk only until its login arrives, so logins
 //! that wait for a hash are evicted first: an attacker can send any number of them. Unknown user
@@ -97,6 +98,13 @@ enum Admission {
     Wait,
 }
 
+impl Connection {
+    /// Whether it is open, and has a verified password or is the watch connection of a gateway.
+    pub(crate) fn is_authenticated(&self) -> bool {
+        self.closing == Closing::No && (self.verified != SessionId::NONE || self.is_watch())
+    }
+}
+
 impl<S: StreamSource> OrderEntry<S> {
     /// Evicts unauthenticated connections while there are more than `connections_max`.
     #[cold]
@@ -126,10 +134,7 @@ impl<S: StreamSource> OrderEntry<S> {
         let is_newest = |c: &Connection| c.number == self.accepted && c.closing == Closing::No;
         // A connection with a verified password is never evicted, even while its login is in flight
         // or it reads an earlier day.
-        let is_evictable = |c: &&Connection| {
-            let is_authenticated = c.verified != SessionId::NONE || c.is_watch();
-            c.closing != Closing::No || !is_authenticated || is_newest(c)
-        };
+        let is_evictable = |c: &&Connection| !c.is_authenticated() || is_newest(c);
         let mut candidates = staying().filter(is_evictable).map(|connection| Candidate {
             id: connection.id,
             number: connection.number,

@@ -95,6 +95,11 @@ impl<S: StreamSource> OrderEntry<S> {
                             login.credential_sequence = verdict.credential_sequence;
                         }
                     }
+                    if !verdict.is_api_key {
+                        self.displace_api_keys(id, out);
+                    } else if !self.admit_api_key(id, out) {
+                        continue;
+                    }
                     if !self.check_retention(id) {
                         self.wait(Waiting::Login(id, SessionId(session)));
                     }

@@ -7,7 +7,7 @@ use lockstep_service::clock::Now;
 use lockstep_wire::ouch::outbound::SessionTerms;
 use lockstep_wire::ouch::{INBOUND_LENGTH_MAX, OptionTag, Outbound};
 use lockstep_wire::soup::{
-    ClientSession, ClientTiming, FRAME_HEADER_LENGTH, LOGIN_REQUEST_FRAME_LENGTH, Login, PermanentRefusal,
+    ClientSession, ClientTiming, FRAME_HEADER_LENGTH, KeysFull, LOGIN_REQUEST_FRAME_LENGTH, Login, PermanentRefusal,
     RETAINED_SESSIONS, RetainedSession, ServerInput, encode_unsequenced, reject_code,
 };
 use std::io;
@@ -93,6 +93,8 @@ pub enum Rejection {
     },
     /// The answer to [`RETAINED_SESSIONS`].
     Retained(Vec<[u8; 10]>),
+    /// The user is an API key, and other sessions need the remaining connections. The text names the limit.
+    KeysFull(String),
 }
 
 /// The response to [`Connection::query`].
@@ -176,6 +178,7 @@ impl Route {
         match self.open_again(RETAINED_SESSIONS, 1).await? {
             Err(Rejection::Retained(names)) => Ok(names),
             Err(Rejection::NotAuthorized) => Err(io::Error::other("the password has just changed")),
+            Err(Rejection::KeysFull(why)) => Err(io::Error::other(why)),
             _ => Ok(Vec::new()),
         }
     }
@@ -188,6 +191,7 @@ impl Route {
                 Ok(connection) => return Ok(Some(connection)),
                 Err(Rejection::NotAvailable | Rejection::Retained(_)) => return Ok(None),
                 Err(Rejection::NotAuthorized) => return Err(io::Error::other("the password has just changed")),
+                Err(Rejection::KeysFull(why)) => return Err(io::Error::other(why)),
                 Err(Rejection::Trimmed { session: name, first_available }) => {
                     session = name;
                     number = first_available;
@@ -340,6 +344,9 @@ pub fn parse_next_session(text: &[u8]) -> Option<[u8; 10]> {
 fn rejection(code: u8, debug: Option<String>) -> io::Result<Rejection> {
     match (code, debug) {
         (reject_code::SESSION_NOT_AVAILABLE, None) => Ok(Rejection::NotAvailable),
+        (reject_code::SESSION_NOT_AVAILABLE, Some(text)) if text.starts_with(KeysFull::PREFIX) => {
+            Ok(Rejection::KeysFull(text))
+        }
         (reject_code::SESSION_NOT_AVAILABLE, Some(text)) => match PermanentRefusal::parse(&text) {
             Some(PermanentRefusal::Trimmed { session, first_available }) => {
                 Ok(Rejection::Trimmed { session, first_available })

@@ -18,7 +18,7 @@ pub const GATEWAY_PORT: u16 = 9002;
 /// The smallest `gateway.request_buffer_bytes`. It holds all requests between two confirmations.
 pub const REQUEST_BUFFER_BYTES_MIN: u32 = 32 << 10;
 /// Each client takes two of a driver's 10,000 connections. The rest is for spare slots and watch connections.
-const CLIENTS_MAX_MAX: u32 = 4_900;
+pub const GATEWAY_CLIENTS_MAX: u32 = 4_900;
 /// The keys of `[network]` that have no meaning in a gateway.
 pub(super) const NODE_ONLY_KEYS: [&str; 3] = ["requests_per_second_max", "ingress_ring_bytes", "egress_ring_bytes"];
 
@@ -205,7 +205,7 @@ impl GatewayConfig {
 
     fn check(&self) -> Result<(), SettingError> {
         let clients_max = self.network.connections_max;
-        validate::range("network.connections_max", clients_max, 1..=CLIENTS_MAX_MAX)?;
+        validate::range("network.connections_max", clients_max, 1..=GATEWAY_CLIENTS_MAX)?;
         self.network.check()?;
         self.monitor.check()?;
         validate::range("thread.nice", self.thread.nice.unwrap_or(0), -20..=19)?;

@@ -19,7 +19,10 @@ pub(crate) mod venue;
 pub use day::{AfterOutage, CloseAt, DayConfig, DayOpening, Weekday, ZoneName, date_of, number_of};
 use definition::{InstrumentFields, SessionFields};
 pub use error::{DayError, DefinitionError, FileError, InstrumentError, PasswordError, SettingError, ValueError};
-pub use gateway::{GATEWAY_PORT, GatewayConfig, GatewayName, REQUEST_BUFFER_BYTES_MIN, RelayConfig, RelayThreadConfig};
+pub use gateway::{
+    GATEWAY_CLIENTS_MAX, GATEWAY_PORT, GatewayConfig, GatewayName, REQUEST_BUFFER_BYTES_MIN, RelayConfig,
+    RelayThreadConfig,
+};
 pub use invalid::{Entry, Invalid};
 pub use lockstep_journal::directory::AcknowledgementPolicy;
 pub use lockstep_runtime::event_log::{LogConfig, LogFormat};
@@ -32,7 +35,7 @@ pub use node::cluster_ids::ClusterIds;
 pub use node::feed::FeedConfig;
 pub use node::logins::LoginsConfig;
 pub use node::monitor::{MONITOR_PORT, MonitorConfig};
-pub use node::network::{BypassChoice, DriverChoice, NetworkConfig, SPARE_CONNECTIONS};
+pub use node::network::{BypassChoice, DriverChoice, NetworkConfig, SPARE_CONNECTIONS, connections_with_keys_max};
 pub use node::seed::SeedConfig;
 pub use node::storage::{
     AcknowledgeConfig, ArchiveConfig, CapacityConfig, DataConfig, DiskConfig, JournalConfig, SealConfig,

@@ -212,7 +212,7 @@ impl Venue {
         let peer = &mut self.peers[at];
         match (GatewayPacket::parse(frame).unwrap(), frame.packet_type) {
             _ if peer.end.is_closed => {}
-            (_, b'R') | (GatewayPacket::Release(_), _) => {}
+            (_, b'R') | (GatewayPacket::Release(_) | GatewayPacket::ClientsMax(_), _) => {}
             (_, b'L') => {
                 let mut accepted = [0; soup::LOGIN_ACCEPTED_FRAME_LENGTH];
                 soup::encode_login_accepted(b"  20261121", 1, &mut accepted);

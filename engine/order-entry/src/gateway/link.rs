@@ -173,6 +173,7 @@ impl<S: StreamSource> OrderEntry<S> {
                 connection.soup.handle_received(now_ns);
                 self.gateways.set_release(id, Some(release));
             }
+            GatewayPacket::ClientsMax(count) if connection.is_watch() => self.gateways.set_clients_max(id, count),
             GatewayPacket::UpgradeQuery(binary) if connection.is_watch() => {
                 connection.soup.handle_received(now_ns);
                 self.report_upgrade(id, binary, out);
@@ -303,6 +304,8 @@ impl<S: StreamSource> OrderEntry<S> {
         self.log_gateway(id, "resumed through a gateway", None);
         send(id, &NodePacket::Resumed { applied }, out);
         self.begin_session(id, session, out);
+        // The previous leader may have had more connections than this node.
+        self.displace_api_keys(id, out);
     }
 
     /// Ends a link for good, because the state machine has ended its client's connection.

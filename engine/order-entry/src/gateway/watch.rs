@@ -38,6 +38,8 @@ struct Watch {
     hello: Hello,
     peer: SocketAddr,
     sender: Sender,
+    /// The gateway's `network.connections_max`. `None` before its first heartbeat, and before release 0.5.0.
+    clients_max: Option<u32>,
     /// What it was sent last, with the version of the nodes' addresses.
     sent: Option<(Status, u64)>,
     /// True once its connection is closed or being closed. Its links are closed in the next duty cycle.
@@ -76,6 +78,17 @@ impl Gateways {
 
     pub(super) fn set_release(&mut self, id: ConnectionId, release: Option<[u16; 3]>) {
         self.set_sender(id, Sender::Gateway(release));
+    }
+
+    pub(super) fn set_clients_max(&mut self, id: ConnectionId, count: u32) {
+        if let Some(watch) = self.watches.iter_mut().find(|watch| watch.id == id) {
+            watch.clients_max = Some(count);
+        }
+    }
+
+    /// The most clients of the gateway that has this watch connection, if it has reported that.
+    pub(crate) fn clients_max(&self, id: ConnectionId) -> Option<u32> {
+        self.watches.iter().find(|watch| watch.id == id)?.clients_max
     }
 
     fn set_sender(&mut self, id: ConnectionId, sender: Sender) {
@@ -136,7 +149,15 @@ impl<S: StreamSource> OrderEntry<S> {
         connection.soup.begin(now_ns);
         let peer = connection.peer;
         let sender = Sender::Gateway(None);
-        self.gateways.watches.push(Watch { id, hello: link.hello, peer, sender, sent: None, has_ended: false });
+        self.gateways.watches.push(Watch {
+            id,
+            hello: link.hello,
+            peer,
+            sender,
+            clients_max: None,
+            sent: None,
+            has_ended: false,
+        });
         self.gateways.has_changed = true;
         self.log_gateway(id, "gateway connected", None);
         self.serve_watches(out);

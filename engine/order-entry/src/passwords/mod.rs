@@ -19,7 +19,7 @@ use lockstep_api::config::values::api_key::KeyMark;
 use lockstep_core::Access;
 use lockstep_record::Sequence;
 use lockstep_wire::soup::{Password, User};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -58,7 +58,7 @@ impl Credential {
 }
 
 /// A copy of the state's credentials. The control worker updates it on every node, and the password workers read it. No
-/// agent of the order path takes the lock.
+/// agent of the order path waits for the lock.
 ///
 /// A handle finds only the users of one service: by default those of order entry. To it, any other user does not exist.
 #[derive(Clone, Debug, Default)]
@@ -80,10 +80,13 @@ struct Table {
     by_user: BTreeMap<[u8; 6], Credential>,
     /// The key of each session in `by_user`.
     users: BTreeMap<u32, [u8; 6]>,
+    /// The sessions that are keys of the trading API.
+    api_keys: BTreeSet<u32>,
 }
 
 impl Table {
     fn remove(&mut self, session: u32) {
+        self.api_keys.remove(&session);
         if let Some(user) = self.users.remove(&session) {
             self.by_user.remove(&user);
         }
@@ -94,6 +97,9 @@ impl Table {
         let user = *credential.user.padded();
         self.remove(session);
         self.users.insert(session, user);
+        if credential.key_mark().is_some() {
+            self.api_keys.insert(session);
+        }
         // A user that moves to another session may arrive there before it has left the first.
         if let Some(former) = self.by_user.insert(user, credential) {
             self.users.remove(&former.session);
@@ -144,6 +150,12 @@ impl Passwords {
     /// Whether the user exists and may log in.
     pub fn contains(&self, user: &User) -> bool {
         self.lock().by_user.contains_key(user.padded())
+    }
+
+    /// Passes the sessions that are API keys to `read`. `None` if a worker has the lock.
+    pub(crate) fn try_with_api_keys<T>(&self, read: impl FnOnce(&BTreeSet<u32>) -> T) -> Option<T> {
+        let table = self.tables.order_entry.try_lock().ok()?;
+        Some(read(&table.api_keys))
     }
 
     fn find(&self, user: &User) -> Option<Credential> {

@@ -92,6 +92,7 @@ struct Unhashed {
 /// Order entry's handle to the workers. Dropping it stops them.
 #[derive(Debug)]
 pub struct Verifier {
+    pub(crate) passwords: Passwords,
     requests: SyncSender<Request>,
     verdicts: Receiver<Verdict>,
     /// By slot: generation of the connection whose login is being verified; 0 = none.
@@ -135,7 +136,7 @@ impl Verifier {
         // drains it in every duty cycle.
         let (responses, verdicts) = channel();
         let shared = Arc::new(Shared {
-            passwords: parts.passwords,
+            passwords: parts.passwords.clone(),
             cache: parts.cache,
             unhashed: Mutex::default(),
             changed: Condvar::new(),
@@ -148,7 +149,7 @@ impl Verifier {
         let hashing = || HashWorker { shared: Arc::clone(&shared), decoy: None };
         let hashing = (0..hash_threads).map(|_| hashing()).collect();
         let cache_worker = CacheWorker { shared, incoming, next: None };
-        let verifier = Self { requests, verdicts, live, cache_miss, unread };
+        let verifier = Self { passwords: parts.passwords, requests, verdicts, live, cache_miss, unread };
         (verifier, cache_worker, hashing)
     }
 

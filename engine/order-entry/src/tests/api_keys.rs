@@ -1,7 +1,9 @@
 //! What the keys of the trading API may take from other sessions, and from each other.
 
+use super::gateway::{WATCH, encoded, open};
 use super::*;
 use lockstep_api::config::values::api_key;
+use lockstep_wire::link::{GatewayPacket, Refusal, Request};
 
 /// The keys `K0` to `K9` have the sessions from this one on, and the password `secret`.
 const FIRST_KEY: u32 = 10;
@@ -74,4 +76,59 @@ fn revoked_and_replaced_keys_lock_nobody_out_and_guesses_stay_limited() {
     harness.try_login(2, "ALICE", "secret").unwrap();
     harness.accept_from(3, "192.0.2.1:9");
     harness.send_login(3, "K0", "secret").unwrap();
+}
+
+#[track_caller]
+fn assert_has(sent: &[u8], text: &str) {
+    assert!(String::from_utf8_lossy(sent).contains(text), "{}", sent.escape_ascii());
+}
+
+/// Regression: idle keys took every connection, and the exchange's backend could not log in.
+#[test]
+fn keys_get_only_the_connections_that_other_sessions_leave() {
+    let limit = "network.connections_max of the node is 4";
+    let mut harness = with_keys(4);
+    for slot in 0..3 {
+        harness.try_login(slot, &format!("K{slot}"), "secret").unwrap();
+    }
+    let refusal = harness.try_login(3, "K3", "secret").unwrap_err();
+    assert_has(&refusal, limit);
+    assert!(refusal.ends_with(b"JS"));
+
+    harness.try_login(3, "K0", "secret").expect("a key may replace its own connection");
+    harness.order_entry.handle_closed(id(0), false);
+
+    harness.try_login(0, "ALICE", "secret").unwrap();
+    assert_eq!(Vec::from_iter(harness.out.closed.keys().copied()), [id(3).0], "only the newest key is disconnected");
+    assert_has(&harness.sent(3), limit);
+    harness.order_entry.handle_closed(id(3), false);
+    assert_has(&harness.try_login(4, "K0", "secret").unwrap_err(), limit);
+
+    harness.order_entry.handle_closed(id(0), false);
+    harness.try_login(4, "K0", "secret").unwrap();
+}
+
+#[test]
+fn keys_leave_room_at_a_gateway_that_has_fewer_connections_than_the_node() {
+    let limit = "network.connections_max of the gateway is 3";
+    let mut harness = with_keys(8);
+    harness.request(WATCH, &Request::Watch);
+    harness.feed(WATCH, &encoded(|out| GatewayPacket::ClientsMax(3).encode(out)));
+    let through_gateway = |harness: &mut Harness, slot, user| {
+        harness.request(slot, &open());
+        harness.send_login(slot, user, "secret")
+    };
+    through_gateway(&mut harness, 0, "K0").unwrap();
+    through_gateway(&mut harness, 1, "K1").unwrap();
+    assert_has(&through_gateway(&mut harness, 2, "K2").unwrap_err(), limit);
+    harness.try_login(2, "K2", "secret").expect("the node has room");
+
+    harness.request(3, &open());
+    harness.feed(3, &login_packet("ALICE", "secret", 1));
+    while harness.out.closed.is_empty() {
+        harness.work();
+    }
+    harness.assert_refused(1, Refusal::Session(9), limit);
+    assert_ne!(harness.disconnect_reason(), reason::LINK_LOST, "the gateway must not resume it");
+    assert_eq!(harness.wait_record(), (Kind::LOGIN, SESSION.0, 0));
 }

@@ -10,7 +10,7 @@ use lockstep_wire::link::{
 use std::time::Duration;
 
 const SECOND_NS: u64 = 1_000_000_000;
-const WATCH: u64 = 7;
+pub(super) const WATCH: u64 = 7;
 const TOKEN: u64 = 0xfeed;
 const CLIENT: &str = "192.0.2.7:4711";
 
@@ -18,7 +18,7 @@ pub(super) fn key() -> GatewayKey {
     GatewayKey::new(&[1; 32])
 }
 
-fn encoded(encode: impl FnOnce(&mut [u8]) -> usize) -> Vec<u8> {
+pub(super) fn encoded(encode: impl FnOnce(&mut [u8]) -> usize) -> Vec<u8> {
     let mut bytes = [0; PACKET_LENGTH_MAX];
     let length = encode(&mut bytes);
     bytes[..length].to_vec()
@@ -32,7 +32,7 @@ fn status(term: u64) -> Vec<u8> {
     packet(NodePacket::Status(Status { term, ..Status::default() }))
 }
 
-fn open() -> Request {
+pub(super) fn open() -> Request {
     Request::Open { token: TOKEN, grace_ns: 10 * SECOND_NS, client: CLIENT.parse().unwrap() }
 }
 
@@ -92,7 +92,7 @@ impl Harness {
     }
 
     /// Performs the handshake. Returns the bytes of the request.
-    fn request(&mut self, slot: u64, request: &Request) -> Vec<u8> {
+    pub(super) fn request(&mut self, slot: u64, request: &Request) -> Vec<u8> {
         let hello = self.hello(slot, &key());
         let challenge = self.sent(slot);
         let challenge = link::split(&challenge).unwrap().unwrap();
@@ -103,7 +103,7 @@ impl Harness {
     }
 
     #[track_caller]
-    fn assert_refused(&mut self, slot: u64, expected: Refusal, words: &str) {
+    pub(super) fn assert_refused(&mut self, slot: u64, expected: Refusal, words: &str) {
         let bytes = self.sent(slot);
         let packet = NodePacket::parse(&link::split(&bytes).unwrap().unwrap()).unwrap();
         let is_expected = |reason, text: &str| reason == expected && text.contains(words);
@@ -124,7 +124,7 @@ impl Harness {
     }
 
     /// The reason of the Disconnect record that the next duty cycle writes.
-    fn disconnect_reason(&mut self) -> u8 {
+    pub(super) fn disconnect_reason(&mut self) -> u8 {
         self.work();
         assert!(self.records.peek().is_some(), "no record");
         self.read_record(|record| record.body::<Disconnect>().unwrap().reason)

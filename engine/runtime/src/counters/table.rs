@@ -240,8 +240,8 @@ metrics! {
     // Order entry
     ConnectionsAccepted = 1, "connections_accepted_total", COUNTER, "Client connections accepted";
     ConnectionsOpen = 2, "connections_open", GAUGE, "Client connections currently open";
-    ConnectionsEvicted = 16, "connections_evicted_total", COUNTER, "Unauthenticated connections closed to free a slot";
-    ConnectionsRefused = 17, "connections_refused_total", COUNTER, "Connections refused because all slots were in use";
+    ConnectionsEvicted = 16, "connections_evicted_total", COUNTER, "Connections closed to free a slot: unauthenticated ones, or those of API keys";
+    ConnectionsRefused = 17, "connections_refused_total", COUNTER, "Connections refused because all slots were in use, or all that API keys may have";
     PeersTimedOut = 12, "connection_timeouts_total", COUNTER, "Client connections that timed out";
     Violations = 5, "protocol_violations_total", COUNTER, "Connections closed for a protocol violation";
     LoginsAccepted = 3, "logins_accepted_total", COUNTER, "Logins accepted";

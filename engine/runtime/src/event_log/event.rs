@@ -19,6 +19,7 @@ pub enum LoginRefusal {
     WrongPassword,
     TooMany,
     Revoked,
+    KeysFull,
     NotRetained,
     /// The state machine refused it.
     Session(LoginRejectReason),
@@ -31,6 +32,7 @@ impl LoginRefusal {
             Self::WrongPassword => "wrong password",
             Self::TooMany => "rate limited after too many logins or failures",
             Self::Revoked => "the API key is revoked",
+            Self::KeysFull => "network.connections_max of this node or its gateway leaves no connection for API keys",
             Self::NotRetained => "the requested sequence number is older than the retained streams",
             Self::Session(LoginRejectReason::NotAuthorized) => "the session is not defined",
             Self::Session(_) => "the requested session or sequence number is not available, or no day is open",

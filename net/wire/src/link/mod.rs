@@ -77,6 +77,8 @@ pub mod kind {
     pub const UPGRADE_QUERY: u8 = 0xc2;
     /// Node: [`NodePacket::Upgrade`](super::NodePacket::Upgrade).
     pub const UPGRADE: u8 = 0xc3;
+    /// Gateway: [`GatewayPacket::ClientsMax`](super::GatewayPacket::ClientsMax).
+    pub const CLIENTS_MAX: u8 = 0xc4;
 }
 
 /// Why the other side's bytes are refused. The connection must be closed.

@@ -190,6 +190,8 @@ pub enum GatewayPacket<'a> {
     /// The heartbeat of a watch connection that is no gateway's, but that of a command which waits until the nodes run
     /// a binary: the first 8 bytes of its SHA-256.
     UpgradeQuery(u64),
+    /// The gateway's `network.connections_max`. It follows each heartbeat of a watch connection from release 0.5.0 on.
+    ClientsMax(u32),
     /// An ignorable packet of a later release.
     Ignored,
 }
@@ -210,6 +212,7 @@ impl<'a> GatewayPacket<'a> {
                 let mut fields = Reader::new(frame);
                 Self::Release([fields.u16()?, fields.u16()?, fields.u16()?])
             }
+            kind::CLIENTS_MAX => Self::ClientsMax(Reader::new(frame).u32()?),
             kind::UPGRADE_QUERY => Self::UpgradeQuery(Reader::new(frame).u64()?),
             IGNORABLE_MIN.. => Self::Ignored,
             other => return Err(LinkError::Unexpected(other)),
@@ -223,6 +226,7 @@ impl<'a> GatewayPacket<'a> {
             Self::StaleRequest(payload) => Writer::new(kind::STALE_REQUEST, out).bytes(payload),
             Self::ClientGone(why) => Writer::new(kind::CLIENT_GONE, out).u8(why as u8),
             Self::Release([major, minor, patch]) => Writer::new(kind::RELEASE, out).u16(major).u16(minor).u16(patch),
+            Self::ClientsMax(count) => Writer::new(kind::CLIENTS_MAX, out).u32(count),
             Self::UpgradeQuery(binary) => Writer::new(kind::UPGRADE_QUERY, out).u64(binary),
             Self::Ignored => Writer::new(u8::MAX, out),
         };

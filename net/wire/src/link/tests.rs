@@ -87,6 +87,7 @@ fn packets_have_the_bytes_of_version_1_and_tolerate_more_fields() {
         (GatewayPacket::ClientGone(Departure::Violation), "0002 86 03"),
         (GatewayPacket::ClientGone(Departure::GatewayStop), "0002 86 04"),
         (GatewayPacket::Release([1, 2, 3]), "0007 c1 0001 0002 0003"),
+        (GatewayPacket::ClientsMax(1024), "0005 c4 00000400"),
         (GatewayPacket::UpgradeQuery(1), "0009 c2 0000000000000001"),
     ] {
         let bytes = hex(bytes);

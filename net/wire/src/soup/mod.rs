@@ -38,5 +38,5 @@ pub use frame::{
 };
 pub use login::{Credential, CredentialError, Login, LoginRequest, Password, User};
 pub use number::{NUMBER_WIDTH, NumberError, parse_number, write_number};
-pub use refusal::{PermanentRefusal, RETAINED_SESSIONS, RETAINED_SESSIONS_MAX, RetainedSession};
+pub use refusal::{KeysFull, PermanentRefusal, RETAINED_SESSIONS, RETAINED_SESSIONS_MAX, RetainedSession};
 pub use server::{Decoded, Input, ServerSession, State, TimerAction, Timing, Violation, ViolationResponse};

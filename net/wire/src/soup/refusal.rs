@@ -76,6 +76,31 @@ impl fmt::Display for RetainedSession {
     }
 }
 
+/// The text of a Debug packet that refuses or ends the connection of an API key, because other sessions have precedence.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct KeysFull {
+    /// Whose limit it is: `node` or `gateway`.
+    pub process: &'static str,
+    /// That process's `network.connections_max`.
+    pub connections_max: usize,
+}
+
+impl KeysFull {
+    /// How that text begins.
+    pub const PREFIX: &str = "no connection is left for API keys";
+}
+
+impl fmt::Display for KeysFull {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { process, connections_max } = self;
+        write!(
+            f,
+            "{}: network.connections_max of the {process} is {connections_max}; the operator can raise it",
+            Self::PREFIX
+        )
+    }
+}
+
 fn padded(name: &str) -> [u8; 10] {
     let name = name.trim().as_bytes();
     let mut field = [b' '; 10];

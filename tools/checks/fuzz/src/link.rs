@@ -84,6 +84,7 @@ pub mod gateway_link {
             GatewayPacket::StaleRequest(&[inbound::AccountQuery::TYPE]),
             GatewayPacket::ClientGone(Departure::Lost),
             GatewayPacket::Release([0, 4, 0]),
+            GatewayPacket::ClientsMax(1024),
             GatewayPacket::UpgradeQuery(1),
         ];
         let from_node = [

@@ -194,6 +194,7 @@ impl CatchUp<'_> {
             // The venue's session has continued beyond the message.
             Err(Rejection::Trimmed { .. }) => Ok(Verdict::Same),
             Err(Rejection::NotAuthorized) => Err(io::Error::other("the password has just changed")),
+            Err(Rejection::KeysFull(why)) => Err(io::Error::other(why)),
             Err(_) => Ok(Verdict::Unknown),
         }
     }

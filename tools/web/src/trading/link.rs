@@ -170,6 +170,10 @@ impl Link<'_> {
         let mut first = match route.open_again(CURRENT_SESSION, 0).await? {
             Ok(connection) => connection,
             Err(Rejection::NotAuthorized) => return refused(errors::revoked()),
+            Err(Rejection::KeysFull(why)) => {
+                self.metrics.warn(&why);
+                return refused(errors::not_sent(why));
+            }
             Err(_) => return refused(errors::not_sent("no trading day is open")),
         };
         let response = first.query(None).await?;

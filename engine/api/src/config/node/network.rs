@@ -10,6 +10,12 @@ use std::net::SocketAddr;
 /// Extra connection slots, which hold new connections until they are rejected or others are evicted.
 pub const SPARE_CONNECTIONS: u32 = 16;
 
+/// How many connections of a node or a gateway may be logged in before API keys get no more. The rest is for the logins
+/// of other sessions, each of which then displaces a key.
+pub fn connections_with_keys_max(connections_max: usize) -> usize {
+    connections_max - connections_max.div_ceil(16)
+}
+
 /// A driver's capacity without the spare slots.
 const CONNECTIONS_MAX_MAX: u32 = 10_000 - SPARE_CONNECTIONS;
 
@@ -70,6 +76,7 @@ pub struct NetworkConfig {
     /// Maximum number of connections, at most 9,984; reduced at startup if the host's limit of open files requires it.
     /// At the limit, a new connection evicts one that has not logged in: preferably one that has been idle for a
     /// second, then one whose login is waiting for a hash, then any other. If there is none, the new one is closed.
+    /// API keys [leave a sixteenth free](trading-api.md#keys-and-connections).
     #[serde(default = "defaults::connections_max")]
     pub connections_max: u32,
     /// Rate limit per connection, with a burst of one tenth of it. A faster connection is read more slowly; no request

@@ -275,8 +275,7 @@ class PresetCluster(Cluster):
         self._init("--preset", "continuous", "--config", template)
         text = re.sub(r'password_argon2id = ".*"', f'password_argon2id = "{self.password_hash}"', template.read_text())
         text = text.replace('time_zone = "UTC"', f'time_zone = "Etc/GMT{self.zone:+d}"')
-        if firms > 2:
-            text = text.replace("[capacity]\n", f"[capacity]\nfirms_max = {firms}\n")
+        text = re.sub(r"firms_max = (\d+)", lambda found: f"firms_max = {max(firms, int(found[1]))}", text)
         # The preset's codes begin with A and B.
         for number, code in zip(range(3, firms + 1), product("CDEF", *[string.ascii_uppercase] * 3)):
             text += f'[[firm]]\nid = {number}\ncode = "{"".join(code)}"\n'

@@ -5,6 +5,7 @@
 //! bypass self-test needs capabilities: the same as the venue.
 
 mod api_keys;
+mod api_limits;
 mod backup;
 mod bypass;
 mod cluster;

@@ -27,6 +27,8 @@ pub struct RunningApi {
     pub master_keys: Vec<String>,
     /// The keys of release 0.3.0 that were used since its start.
     pub legacy_keys: Vec<String>,
+    /// `None` before release 0.5.0.
+    pub keys_max: Option<u32>,
 }
 
 impl RunningApi {
@@ -49,6 +51,7 @@ impl RunningApi {
         };
         Some(Self {
             address,
+            keys_max: text.lines().find_map(|line| line.strip_prefix("lockstep_trading_keys_max ")?.parse().ok()),
             master_keys: labels("lockstep_trading_master_key{fingerprint=\""),
             legacy_keys: labels("lockstep_trading_legacy_key{key=\""),
         })

@@ -1,25 +1,36 @@
-//! Lists the keys of the trading API that should be replaced.
+//! Lists the keys of the trading API that should be replaced, and gathers what `api_limits` compares.
 //!
 //! In the log, a key of release 0.3.0 is an ordinary session. Only the API can recognise one, when it signs a request.
 
+use super::api_limits::KeyLimits;
 use super::finding::Finding;
+use crate::config_file::{GATEWAY_PATHS, first_existing};
 use crate::trading_api::{RunningApi, find_config};
 use lockstep_api::admin::client::AdminClient;
-use lockstep_api::admin::protocol::{Command, SessionView};
-use lockstep_api::config::Config;
+use lockstep_api::admin::protocol::{CapacityView, Command, SessionView};
+use lockstep_api::config::{Config, GatewayConfig};
 use lockstep_web::trading::{self, MasterKeys};
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 const REMEDY: &str = "replace each with `lockstep admin revoke-key` and `issue-key` (docs/how-to/api-keys.md)";
 
-/// Finds the keys that should be replaced, from whichever sources this host has: a running node, the API's files, and
-/// its process.
+/// Uses whichever sources this host has: a running node, the files of the API and of its gateway, and the API's process.
 pub fn check(node: Option<&Config>) -> Vec<Finding> {
     let config = find_config(None).and_then(|path| trading::Config::load(&path).ok());
-    let mut legacy = RunningApi::query(config.as_ref()).map(|api| api.legacy_keys).unwrap_or_default();
-    let mut findings = Vec::new();
-    if let Some(sessions) = node.and_then(sessions_with_password) {
+    let api = RunningApi::query(config.as_ref());
+    let venue = node.and_then(sessions_and_capacity);
+    let gateway = first_existing(&GATEWAY_PATHS).ok().and_then(|path| GatewayConfig::load(&path).ok());
+    let limits = KeyLimits {
+        keys_max: config.as_ref().map(|it| it.keys_max).or(api.as_ref().and_then(|it| it.keys_max)),
+        node,
+        gateway: gateway.as_ref(),
+        venue: venue.as_ref().map(|(sessions, capacity)| (&sessions[..], capacity.sessions_max)),
+    };
+    let mut findings = Vec::from_iter(limits.check());
+    let mut legacy = api.map(|api| api.legacy_keys).unwrap_or_default();
+    if let Some((mut sessions, _)) = venue {
+        sessions.retain(|it| it.has_password);
         legacy.retain(|user| sessions.iter().any(|it| it.user == *user && it.master_key.is_none()));
         findings.extend(possibly_legacy(&sessions, &legacy));
         findings.extend(config.and_then(|config| without_master_key(&sessions, &config)));
@@ -32,11 +43,9 @@ pub fn check(node: Option<&Config>) -> Vec<Finding> {
     findings
 }
 
-fn sessions_with_password(node: &Config) -> Option<Vec<SessionView>> {
+fn sessions_and_capacity(node: &Config) -> Option<(Vec<SessionView>, CapacityView)> {
     let mut client = AdminClient::connect_within(&node.admin.socket_path(&node.data.directory), TIMEOUT).ok()?;
-    let mut sessions: Vec<SessionView> = client.ask(Command::ShowSessions, None).ok()?;
-    sessions.retain(|it| it.has_password);
-    Some(sessions)
+    Some((client.ask(Command::ShowSessions, None).ok()?, client.ask(Command::ShowCapacity, None).ok()?))
 }
 
 /// The sessions that are defined as release 0.3.0 has defined its keys, except those that are `known` to be such.

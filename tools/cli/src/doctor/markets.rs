@@ -121,7 +121,7 @@ mod tests {
         assert_eq!(warnings(PRESET), [""; 0]);
         for (present, other, named) in [
             ("price_levels_max = 1_048_576", "", "capacity.price_levels_max is 262144"),
-            ("positions_max = 0", "positions_max = 767", "767, too few for 256 firms in 3 instruments"),
+            ("positions_max = 0", "positions_max = 767", "767, too few for 4096 firms in 3 instruments"),
             ("open_orders_max = 10_000", "", "firm_defaults.open_orders_max"),
             (
                 "order_notional_min = \"1\"",

@@ -6,7 +6,7 @@ use super::node_file::{KEY_NAME, NodeFile, Setting, integer};
 use super::written::{Content, Written};
 use super::{exists, first_start, io_fatal, random_key, refused, system, trading};
 use clap::Args;
-use lockstep_api::config::{ClusterConfig, ClusterNode, Config};
+use lockstep_api::config::{ClusterNode, Config};
 use lockstep_runtime::fatal::Fatal;
 use lockstep_runtime::notation::Table;
 use std::fs;
@@ -57,7 +57,7 @@ pub fn write(
 ) -> Result<String, Fatal> {
     let nodes = plan(arguments, template, parent)?;
     let is_service = nodes.iter().all(|node| system::is_service(&node.config));
-    let gateways = plan_gateways(arguments, &nodes[0].config.cluster, is_service, parent)?;
+    let gateways = plan_gateways(arguments, &nodes[0].config, is_service, parent)?;
     let key = random_key()?;
     let mut table = Table::new(["directory", "role", "peers connect to", "clients connect to"]);
     for Planned { directory, file, config } in &nodes {
@@ -121,20 +121,20 @@ pub fn write(
 
 fn plan_gateways(
     arguments: &ClusterArguments,
-    cluster: &ClusterConfig,
+    config: &Config,
     is_service: bool,
     parent: &Path,
 ) -> Result<Vec<gateways::Planned>, Fatal> {
-    let nodes = &cluster.nodes;
+    let nodes = &config.cluster.nodes;
     let hosts = match &arguments.gateways[..] {
         [] => &[Endpoint::of(&nodes[0].clients)],
         hosts => hosts,
     };
-    let clients = Vec::from_iter(nodes.iter().map(|it| it.clients.clone()));
+    let clients = nodes.iter().map(|it| it.clients.clone());
     let peers = nodes.iter().map(|it| it.address.clone());
-    let taken = peers.chain(clients.clone()).collect();
+    let taken = peers.chain(clients).collect();
     let is_used = |name: &str| exists(&parent.join(name));
-    gateways::plan(hosts, &clients, cluster.partition, is_service, taken, is_used)
+    gateways::plan(hosts, config, is_service, taken, is_used)
 }
 
 fn plan(arguments: &ClusterArguments, template: &NodeFile, parent: &Path) -> Result<Vec<Planned>, Fatal> {

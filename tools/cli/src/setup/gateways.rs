@@ -4,7 +4,7 @@
 use super::host::{Endpoint, GATEWAY_MONITOR_PORT, bound, local};
 use super::written::{Content, Written};
 use super::{exists, fix, io_fatal, random_key, refused, system, trading};
-use lockstep_api::config::{Config, GATEWAY_PORT, GatewayConfig, HostPort};
+use lockstep_api::config::{Config, GATEWAY_CLIENTS_MAX, GATEWAY_PORT, GatewayConfig, HostPort};
 use lockstep_runtime::fatal::Fatal;
 use lockstep_runtime::notation::Table;
 use std::fs::{self, DirBuilder};
@@ -28,12 +28,11 @@ pub struct Planned {
     key: Zeroizing<[[u8; 16]; 2]>,
 }
 
-/// Plans a gateway on each of `hosts`, for the client addresses `nodes`. It avoids the addresses `taken`, and each name
+/// Plans a gateway on each of `hosts`, for the venue of the node that has `config`. It avoids the addresses `taken`, and each name
 /// that `is_used`.
 pub fn plan(
     hosts: &[Endpoint],
-    nodes: &[HostPort],
-    partition: u8,
+    config: &Config,
     is_service: bool,
     mut taken: Vec<HostPort>,
     is_used: impl Fn(&str) -> bool,
@@ -44,16 +43,18 @@ pub fn plan(
         let listen = host.first_free(GATEWAY_PORT, &taken).map_err(refused)?;
         taken.push(listen.clone());
         let index = (number - 1) % 80;
-        let text = text(nodes, partition, &listen, GATEWAY_MONITOR_PORT + index);
+        let text = text(config, &listen, GATEWAY_MONITOR_PORT + index);
         GatewayConfig::parse(&text).map_err(|why| refused(format_args!("{CONFIG_NAME} would be invalid: {why}")))?;
-        let fix_text = fix::text(&listen, partition, index, is_service, &mut taken)?;
+        let fix_text = fix::text(&listen, config.cluster.partition, index, is_service, &mut taken)?;
         Ok(Planned { name, listen, text, fix_text, key: random_key()? })
     };
     hosts.iter().zip(names).map(plan_one).collect()
 }
 
-fn text(nodes: &[HostPort], partition: u8, listen: &HostPort, monitor_port: u16) -> String {
-    let nodes = Vec::from_iter(nodes.iter().map(|node| format!("\"{node}\""))).join(", ");
+fn text(config: &Config, listen: &HostPort, monitor_port: u16) -> String {
+    let partition = config.cluster.partition;
+    let connections_max = config.network.connections_max.min(GATEWAY_CLIENTS_MAX);
+    let nodes = Vec::from_iter(nodes_of(config).iter().map(|node| format!("\"{node}\""))).join(", ");
     let listen = bound(listen);
     let proxies = fix::proxy_source(listen).map_or(String::new(), |source| {
         format!(
@@ -74,6 +75,8 @@ key_file = \"{KEY_NAME}\"
 [network]
 # The listen address for clients. The protocol is not encrypted, so use a firewall or a tunnel (docs/how-to/security.md).
 listen = \"{listen}\"
+# The most clients. The nodes' key of this name must cover the clients of all gateways.
+connections_max = {connections_max}
 {proxies}
 [monitor]
 listen = \"127.0.0.1:{monitor_port}\"
@@ -120,10 +123,9 @@ fn nodes_of(config: &Config) -> Vec<HostPort> {
 }
 
 fn plan_for(config: &Config, hosts: &[Endpoint], parent: &Path) -> Result<Vec<Planned>, Fatal> {
-    let nodes = nodes_of(config);
     let keys = keys_of(config);
     let is_used = |name: &str| exists(&key_path(&keys, name)) || exists(&parent.join(name));
-    plan(hosts, &nodes, config.cluster.partition, system::is_service(config), nodes.clone(), is_used)
+    plan(hosts, config, system::is_service(config), nodes_of(config), is_used)
 }
 
 pub fn keys_of(config: &Config) -> PathBuf {
@@ -209,10 +211,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_translator_gets_the_partition() {
+    fn a_gateway_gets_the_nodes_connections_and_its_translator_the_partition() {
         let hosts = ["10.0.0.8".parse().unwrap()];
-        let nodes = ["10.0.0.1:9001".parse().unwrap()];
-        let planned = plan(&hosts, &nodes, 3, false, Vec::new(), |_| false).unwrap();
+        let text = "[data]\ndirectory = 'd'\n[network]\nlisten = '10.0.0.1:9001'\nconnections_max = 9000\n[cluster]\npartition = 3";
+        let planned = plan(&hosts, &Config::parse(text).unwrap(), false, Vec::new(), |_| false).unwrap();
+        assert_eq!(GatewayConfig::parse(&planned[0].text).unwrap().network.connections_max, GATEWAY_CLIENTS_MAX);
         assert_eq!(lockstep_fix::Config::parse(&planned[0].fix_text).unwrap().partition, 3);
     }
 

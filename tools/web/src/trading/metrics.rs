@@ -17,6 +17,8 @@ const BAD_SIGNATURE_PERIOD_NS: u64 = 10_000_000_000;
 pub struct Metrics {
     pub responses: Family<[(&'static str, u16); 1], Counter>,
     pub keys: Gauge,
+    /// `lockstep doctor` reads this.
+    pub keys_max: Gauge,
     pub sessions: Gauge,
     pub logins: Counter,
     pub login_failures: Counter,
@@ -58,6 +60,7 @@ impl Default for Metrics {
         Self {
             responses,
             keys: add(all, "keys", "Keys that are in use"),
+            keys_max: add(all, "keys_max", "The most keys that can be in use"),
             sessions: add(all, "sessions", "Keys that are logged in to the venue"),
             logins: add(all, "logins", "Logins to the venue"),
             login_failures: add(all, "login_failures", "Logins that were refused or did not reach the venue"),

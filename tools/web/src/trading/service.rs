@@ -52,6 +52,7 @@ impl Service {
     ) -> io::Result<Self> {
         let memory = hub.lock().memory();
         let metrics = Metrics::default();
+        metrics.keys_max.set(config.keys_max.into());
         for fingerprint in key.fingerprints() {
             metrics.master_keys.get_or_create(&[("fingerprint", fingerprint)]).set(1);
         }

@@ -116,3 +116,21 @@ pub mod liquidity {
     pub const ADDED_HIDDEN: u8 = b'J';
     pub const REMOVED: u8 = b'R';
 }
+
+/// The values of the option OpenOrders in an Account Query.
+pub mod open_orders {
+    /// Restates the session's own orders.
+    pub const OWN: u8 = b'Y';
+    /// Lists the sessions of its firm, each with its number of orders.
+    pub const FIRM_SESSIONS: u8 = b'W';
+}
+
+/// Whether a Firm Session is a key of the trading API.
+pub mod api_key {
+    /// A key that can log in.
+    pub const VALID: u8 = b'Y';
+    /// A key that can log in again only after it has been replaced.
+    pub const REVOKED: u8 = b'R';
+    /// Any other session, or a key of release 0.3.0.
+    pub const NONE: u8 = b'N';
+}

@@ -355,6 +355,12 @@ fn rare_event(event: &Event<'_>) -> (u64, u64) {
             ];
             (20, fold(words))
         }
+        Event::FirmSession(s) => {
+            let [a, b, c, d, e, f] = s.user;
+            let who = u64::from_le_bytes([a, b, c, d, e, f, s.api_key, 0]);
+            let orders = u64::from(s.open_orders) << 32 | u64::from(s.next_user_ref_num);
+            (24, fold([s.session.0.into(), who, orders, s.next_number]))
+        }
         Event::SessionTerms(t) => {
             let who = u64::from(t.session.0) << 32 | u64::from(u32::from_le_bytes(t.firm));
             (23, fold([who, u64::from(t.timeline) << 8 | u64::from(t.partition), t.date.into(), t.midnight]))

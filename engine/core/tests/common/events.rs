@@ -54,6 +54,7 @@ pub enum Message {
     OpenOrder(u32, Terms),
     TradingTerms(TradingTerms),
     Balance(Balance),
+    FirmSession(FirmSession),
 }
 
 fn terms(instrument: InstrumentId, terms: &OrderTerms<'_>) -> Terms {
@@ -91,6 +92,7 @@ impl EventSink for Recorder {
             Event::Executed(e) => Message::Executed(*e),
             Event::ExecutedWith(e) => Message::ExecutedWith(*e),
             Event::ExecutedWithFee(e) => Message::ExecutedWithFee(*e),
+            Event::FirmSession(e) => Message::FirmSession(*e),
             Event::Balance(e) => Message::Balance(*e),
             Event::Broken(e) => Message::Broken(*e),
             Event::Rejected(e) => Message::Rejected(*e),

@@ -141,6 +141,16 @@ impl fmt::Display for Message {
                     t.partition, t.timeline, t.date, t.midnight
                 )
             }
+            Message::FirmSession(s) => write!(
+                f,
+                "session {} {}, key {}, {} open, next #{}, next message {}",
+                s.session.0,
+                text(&s.user),
+                char::from(s.api_key),
+                s.open_orders,
+                s.next_user_ref_num,
+                s.next_number
+            ),
             Message::Balance(b) => write!(f, "balance {} {} {}, {} held", text(&b.firm), b.total, b.asset, b.held),
             Message::Rejected(r) => {
                 write!(f, "rejected {} 0x{:02X}", user_ref(r.user_ref), r.reason as u16)

@@ -4,5 +4,6 @@ mod access;
 mod brokers;
 mod disconnect;
 mod drop_copy;
+mod firm_sessions;
 mod gateway;
 mod lifecycle;

@@ -364,7 +364,8 @@ letter_enum! {
         End = b'E',
         /// Nothing is restated, because of a limit. The client may ask again later.
         Limited = b'L',
-        /// Nothing is restated, because a broker session named a firm that is not defined.
+        /// Nothing is restated, because a broker session named a firm that is not defined, or the session may not list
+        /// those of its firm.
         UnknownFirm = b'F',
     }
 }
@@ -405,6 +406,24 @@ pub struct SessionTerms {
     pub date: u32,
     /// The origin of that day's timestamps, in ns since the Unix epoch.
     pub midnight: u64,
+}
+
+/// How far a session of the reader's firm has come, so that the reader can tell whether it has all of that session's
+/// orders and fills. Sent at a read-only client's request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct FirmSession {
+    /// The id that its Session Terms have.
+    pub session: SessionId,
+    /// In upper case, padded right with spaces.
+    pub user: [u8; 6],
+    /// One of [`api_key`](crate::ouch::api_key).
+    pub api_key: u8,
+    /// The number of its live orders.
+    pub open_orders: u32,
+    /// What an Account Query on its channel 0 would return.
+    pub next_user_ref_num: u32,
+    /// The sequence number of the next message on its stream.
+    pub next_number: u64,
 }
 
 /// The event code of a System Event message.
@@ -470,6 +489,8 @@ pub enum Event<'a> {
     SessionTerms(&'a SessionTerms),
     /// Balance, a venue extension.
     Balance(&'a Balance),
+    /// `W` Firm Session, a venue extension.
+    FirmSession(&'a FirmSession),
 }
 
 impl<'a> Event<'a> {

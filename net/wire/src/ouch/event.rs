@@ -294,6 +294,26 @@ fn encode_rare(timestamp: u64, event: &Event<'_>, out: &mut [u8]) -> usize {
                 outbound::SessionTerms { timestamp, session_id: session.0, firm, partition, timeline, date, midnight };
             Options::after(message.write_fields(out), out).finish()
         }
+        Event::FirmSession(&event::FirmSession {
+            session,
+            user,
+            api_key,
+            open_orders,
+            next_user_ref_num,
+            next_number,
+        }) => {
+            let session_id = session.0;
+            let message = outbound::FirmSession {
+                timestamp,
+                session_id,
+                user,
+                api_key,
+                open_orders,
+                next_user_ref_num,
+                next_number,
+            };
+            Options::after(message.write_fields(out), out).finish()
+        }
         Event::OpenOrder(open) => encode_open_order(timestamp, open, out),
         Event::Balance(&event::Balance { firm, asset, total, held }) => {
             let message = outbound::Balance { timestamp, firm, asset: asset.padded(), total, held };

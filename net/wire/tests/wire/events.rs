@@ -475,6 +475,20 @@ fn session_terms() {
 }
 
 #[test]
+fn firm_session() {
+    let listed = FirmSession {
+        session: SessionId(7),
+        user: *b"BOT1  ",
+        api_key: b'Y',
+        open_orders: 2,
+        next_user_ref_num: 258,
+        next_number: 1 << 56,
+    };
+    let expected = concat(&[b"W", &TIME, &[0, 0, 0, 7], b"BOT1  Y", &[0, 0, 0, 2, 0, 0, 1, 2, 1], &[0; 7], &[0, 0]]);
+    assert_eq!(encoded(&Event::FirmSession(&listed)), expected);
+}
+
+#[test]
 fn balance() {
     let asset = Currency::new(b"USD").unwrap();
     let balance = Balance { firm: *b"ACME", asset, total: Amount(1 << 120), held: Amount(258) };

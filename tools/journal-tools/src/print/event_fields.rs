@@ -28,13 +28,18 @@ pub fn event_name(event: &Event<'_>) -> &'static str {
         Event::TradingTerms(_) => "trading_terms",
         Event::SessionTerms(_) => "session_terms",
         Event::Balance(_) => "balance",
+        Event::FirmSession(_) => "firm_session",
     }
 }
 
 /// The order or request to which an event belongs.
 pub fn event_user_ref(event: &Event<'_>) -> Option<UserRef> {
     Some(match event {
-        Event::System(_) | Event::TradingTerms(_) | Event::SessionTerms(_) | Event::Balance(_) => return None,
+        Event::System(_)
+        | Event::TradingTerms(_)
+        | Event::SessionTerms(_)
+        | Event::Balance(_)
+        | Event::FirmSession(_) => return None,
         Event::Accepted(e) => e.terms.user_ref,
         Event::Replaced(e) => e.terms.user_ref,
         Event::Canceled(e) => e.user_ref,
@@ -145,6 +150,7 @@ pub fn event_fields(event: &Event<'_>) -> Fields {
             fields.extend(e.withheld_balances.map(|why| ("balances", letter(why as u8))));
             fields.extend(e.customer.map(|code| ("firm", trimmed(&code).into())));
         }
+        Event::FirmSession(e) => fields.push(("user", trimmed(&e.user).into())),
         Event::SessionTerms(e) => fields.push(("date", u64::from(e.date).into())),
         Event::TradingTerms(e) => fields.push(("symbol", trimmed(&e.symbol).into())),
         Event::OpenOrder(e) => {

@@ -1,6 +1,6 @@
 //! Account Query: returns the next user reference number that a client may use, and on request the session's terms, an
-//! instrument's trading terms, a firm's balances, the end of the cancel-only window or the session's open orders
-//! (`docs/reference/matching.md`, "Account Query").
+//! instrument's trading terms, a firm's balances, the end of the cancel-only window, the session's open orders or the
+//! sessions of its firm (`docs/reference/matching.md`, "Account Query").
 //!
 //! A restatement walks the session's list of orders in slices, like a sweep. It ends at the end of
 //! the list, not at the newest order that existed when it began: an order that gets a new reference
@@ -17,14 +17,18 @@ use crate::state::machine::StateMachine;
 use crate::state::sessions::session::{owner, owner_ref, owner_session};
 use crate::table::NONE;
 use lockstep_record::event::{
-    AccountQueryResponse, Event, EventSink, OpenOrder, RestatementMark, SessionTerms, TradingTerms, WithheldBalances,
+    AccountQueryResponse, Event, EventSink, FirmSession, OpenOrder, RestatementMark, SessionTerms, TradingTerms,
+    WithheldBalances,
 };
-use lockstep_record::ouch::flag;
+use lockstep_record::ouch::{flag, open_orders};
 use lockstep_record::{FirmId, InstrumentName, PartTag, Parts, SessionId, Timestamp};
 
 /// How long a session waits for its next restatement, for each order that it had at the last one.
 /// So queries make it receive at most 10,000 orders a second on average.
 const WAIT_PER_ORDER_NS: u64 = 100_000;
+
+/// The most sessions of a firm that a query lists. That takes less than a millisecond.
+const FIRM_SESSIONS_MAX: usize = 4_096;
 
 /// The number of balances that a query gets at no cost. They take about as much space as the response to an order.
 const BALANCES_FREE: usize = 2;
@@ -64,8 +68,13 @@ impl StateMachine {
             withheld_balances,
             ..self.query_response(owner, customer)
         };
-        if parts.find(PartTag::OPEN_ORDERS).and_then(|part| part.u8()) != Some(flag::YES) {
-            return self.respond_to_query(session, None, response, out);
+        match parts.find(PartTag::OPEN_ORDERS).and_then(|part| part.u8()) {
+            Some(open_orders::OWN) => {}
+            Some(open_orders::FIRM_SESSIONS) if self.features.corrections_0_5 => {
+                let mark = self.report_firm_sessions(session, out);
+                return self.respond_to_query(session, Some(mark), response, out);
+            }
+            _ => return self.respond_to_query(session, None, response, out),
         }
         // Not even a malformed option may select the orders of all customers.
         if self.sessions.get(session).is_broker && customer.is_none() && parts.find(PartTag::FIRM).is_some() {
@@ -76,6 +85,42 @@ impl StateMachine {
         }
         self.respond_to_query(session, Some(RestatementMark::Begin), response, out);
         self.begin_restatement(owner, customer, out);
+    }
+
+    /// Lists the sessions of a read-only session's own firm that have ever logged in. Returns the response's mark.
+    fn report_firm_sessions<S: EventSink>(&mut self, reader: SessionId, out: &mut Outbox<'_, S>) -> RestatementMark {
+        let who = self.sessions.get(reader);
+        let firm = who.firm;
+        if who.order_entry || who.is_broker {
+            return RestatementMark::UnknownFirm;
+        }
+        if out.timestamp < who.restate_from {
+            return RestatementMark::Limited;
+        }
+        let count = self.sessions.index.of_firm(firm, SessionId::NONE).take(FIRM_SESSIONS_MAX + 1).count();
+        let wait = count as u64 * WAIT_PER_ORDER_NS;
+        self.sessions.get_mut(reader).restate_from = Timestamp(out.timestamp.0.saturating_add(wait));
+        if count > FIRM_SESSIONS_MAX {
+            return RestatementMark::UnknownFirm;
+        }
+        let mut id = SessionId::NONE;
+        for _ in 0..count {
+            id = self.sessions.index.of_firm(firm, id).next().expect("they have just been counted");
+            let session = self.sessions.get(id);
+            if session.firm != firm || session.is_broker || !session.has_logged_in() {
+                continue;
+            }
+            let listed = FirmSession {
+                session: id,
+                user: session.user,
+                api_key: session.password.api_key(),
+                open_orders: session.open_orders,
+                next_user_ref_num: self.next_number(owner(id, 0)),
+                next_number: session.next_outbound,
+            };
+            out.deliver(&mut self.sessions, reader, Event::FirmSession(&listed));
+        }
+        RestatementMark::End
     }
 
     fn query_balances<S: EventSink>(

@@ -1,6 +1,7 @@
 //! Password hashes. The state machine stores and replicates them; order entry verifies passwords against them.
 
 use core::fmt;
+use lockstep_record::ouch::api_key;
 use lockstep_record::{Sequence, SessionId};
 
 /// Maximum length of a PHC string in bytes. The default parameters need 97.
@@ -28,6 +29,20 @@ impl PasswordHash {
 
     pub fn is_set(&self) -> bool {
         self.length != 0
+    }
+
+    /// One of [`api_key`]. The hash of a key has the parameter `keyid`, whose value begins with `LK` in Base64. Once the
+    /// key is revoked, the hash's output is all zeros (decision 0148).
+    pub fn api_key(&self) -> u8 {
+        let is_mark = |parameter: &[u8]| matches!(parameter.strip_prefix(b"keyid=TE"), Some([b's'..=b'v', ..]));
+        let Some(parameters) = self.expose().split(|byte| *byte == b'$').nth(3) else { return api_key::NONE };
+        if !parameters.split(|byte| *byte == b',').any(is_mark) {
+            api_key::NONE
+        } else if self.expose().ends_with(&[b'A'; 43]) {
+            api_key::REVOKED
+        } else {
+            api_key::VALID
+        }
     }
 
     /// The PHC string; empty if there is no password. Never print or log it.

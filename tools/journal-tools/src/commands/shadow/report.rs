@@ -123,6 +123,7 @@ macro_rules! named {
 pub(super) const OUCH_SENT: &[(u8, &str)] = named!(outbound:
     SystemEvent Accepted Replaced Canceled SelfMatchCanceled Executed BrokenTrade Rejected PriorityUpdate Modified Restated
     MassCancelResponse DisableResponse EnableResponse AccountQueryResponse OpenOrder TradingTerms SessionTerms Balance
+    FirmSession
 );
 const ITCH_SENT: &[(u8, &str)] = named!(itch:
     SystemEvent StockDirectory TradingAction AddOrder OrderExecuted OrderExecutedWithPrice OrderCancel OrderDelete

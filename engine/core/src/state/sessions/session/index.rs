@@ -48,9 +48,14 @@ impl SessionIndex {
 
     /// The lowest id above `after` of a session that acts for this firm.
     pub fn next_of_firm(&self, firm: FirmId, after: SessionId) -> Option<SessionId> {
-        let own = self.by_firm.range(above((firm, after))).next().filter(|(found, _)| *found == firm);
+        let own = self.of_firm(firm, after).next();
         let broker = self.brokers.range(above(after)).next();
-        [own.map(|(_, id)| *id), broker.copied()].into_iter().flatten().min()
+        [own, broker.copied()].into_iter().flatten().min()
+    }
+
+    /// The ids above `after` of the sessions that have this firm as their own or a permitted one, in ascending order.
+    pub fn of_firm(&self, firm: FirmId, after: SessionId) -> impl Iterator<Item = SessionId> + '_ {
+        self.by_firm.range(above((firm, after))).take_while(move |(found, _)| *found == firm).map(|(_, id)| *id)
     }
 
     /// The sessions in the order of their `credential_sequence` and id, from those above `after` on.

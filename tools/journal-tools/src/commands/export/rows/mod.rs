@@ -455,6 +455,7 @@ fn is_order_event(event: &Event<'_>) -> bool {
             | Event::TradingTerms(_)
             | Event::SessionTerms(_)
             | Event::Balance(_)
+            | Event::FirmSession(_)
     )
 }
 

@@ -9,7 +9,7 @@ use crate::rest::Failure;
 use lockstep_service::throttle::Budget;
 use lockstep_translator::login::Principal;
 use std::pin::pin;
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
@@ -28,6 +28,8 @@ pub struct ActiveKey {
     changed: Notify,
     /// Wakes the connection's task: there are bytes to send, or a login is wanted.
     pub wake: Notify,
+    /// Wakes that task in a catch-up: [`EarlyCancels::is_wanted`] has been set.
+    pub wake_for_cancel: Notify,
     /// Held during a query of the database.
     pub querying: tokio::sync::Mutex<()>,
 }
@@ -43,12 +45,32 @@ pub struct State {
     pub cuts: Cuts,
     /// The credentials, and the address of the last request.
     pub client: Principal,
+    /// The rate limit of all requests but cancels.
     pub requests: Budget,
+    /// Cancels have the same rate limit, separately, so that no other request can use it up.
+    pub cancels: Budget,
+    pub early: EarlyCancels,
     pub last_request: Instant,
     /// A request waits for a login.
     pub is_wanted: bool,
     /// This process has stopped serving trading.
     pub is_closed: bool,
+}
+
+/// The cancels that do not wait for the key's catch-up (`early_cancels.rs`).
+#[derive(Default)]
+pub struct EarlyCancels {
+    /// A session that has no history, and knows only the restated orders. It is kept between its connections, because
+    /// no order is entered during a catch-up: an order that it lacks is not open.
+    pub session: Option<Session>,
+    /// The catch-up has taken so long that a cancel interrupts it.
+    pub is_slow: bool,
+    /// A cancel waits for `session` to connect.
+    pub is_wanted: bool,
+    /// `session` has sent a cancel since its connection has last checked.
+    pub has_sent: bool,
+    /// Each request that waits for the outcome of its cancels has a clone.
+    pub waiting: Arc<()>,
 }
 
 impl State {
@@ -98,6 +120,8 @@ impl ActiveKey {
             cuts: Cuts::default(),
             client,
             requests,
+            cancels: requests,
+            early: EarlyCancels::default(),
             last_request: Instant::now(),
             is_wanted: false,
             is_closed: false,
@@ -107,6 +131,7 @@ impl ActiveKey {
             state: Mutex::new(state),
             changed: Notify::new(),
             wake: Notify::new(),
+            wake_for_cancel: Notify::new(),
             querying: Default::default(),
         }
     }
@@ -172,14 +197,14 @@ impl ActiveKey {
     }
 
     /// Runs `check` now and after each change of the state, until it has a result. `None` at the deadline.
-    async fn until<T>(&self, deadline: Instant, mut check: impl FnMut(&mut State) -> Option<T>) -> Option<T> {
+    pub async fn until<T>(&self, deadline: Instant, mut check: impl FnMut(&mut State) -> Option<T>) -> Option<T> {
         loop {
             // This future gets every notification from here on, also one that precedes the wait.
             let changed = pin!(self.changed.notified());
             {
                 let mut state = self.lock();
                 let result = check(&mut state);
-                if state.is_wanted || !state.session.output.is_empty() {
+                if state.is_wanted || state.early.has_sent || !state.session.output.is_empty() {
                     self.wake.notify_one();
                 }
                 if result.is_some() {

@@ -3,6 +3,8 @@
 //! 1. The history is loaded, unless memory has it.
 //! 2. After possible data loss, it is rolled back to the newest checkpoint that the venue confirms.
 //! 3. Earlier trading sessions are read to their ends. What the venue no longer retains is skipped.
+//!
+//! A cancel can interrupt a catch-up at any wait. The next one must then find the history and its lease consistent.
 
 use super::active_key::ActiveKey;
 use super::history::{DAY_NS, History, Owner, Progress, Resumption, StreamPosition, is_start_of_day, utc_midnight};
@@ -132,8 +134,9 @@ impl CatchUp<'_> {
         if !is_current {
             match self.store.attach(self.owner).await {
                 Some((lease, history)) => {
-                    if let Some(cuts) = lease.take_cuts().await {
+                    if let Some(cuts) = lease.read_cuts().await {
                         self.active_key.lock().cuts = cuts;
+                        lease.remove_cuts();
                     }
                     self.active_key.lock().restart(history, Some(lease));
                 }
@@ -228,13 +231,12 @@ impl CatchUp<'_> {
     /// Restarts the history from the checkpoint at `message_count`. With 0, or without the database, it restarts empty.
     async fn roll_back(&self, message_count: u64) {
         let lease = self.active_key.lock().lease.clone();
-        let history = match &lease {
-            Some(lease) => lease.roll_back(message_count).await,
-            None => None,
-        };
-        match history {
-            Some(history) => self.active_key.lock().restart(history, lease),
-            None => self.active_key.lock().restart(History::new(self.owner), None),
+        // From here on the database may no longer have the history that is in memory.
+        self.active_key.lock().restart(History::new(self.owner), None);
+        if let Some(lease) = lease
+            && let Some(history) = lease.roll_back(message_count).await
+        {
+            self.active_key.lock().restart(history, Some(lease));
         }
     }
 

@@ -1,20 +1,21 @@
 //! The task of one key: logs in while the key is in use, and relays between its session and the venue.
 
-use super::active_key::{ActiveKey, IDLE_TIMEOUT};
+use super::active_key::{ActiveKey, EarlyCancels, IDLE_TIMEOUT};
 use super::catch_up::CatchUp;
+use super::early_cancels;
 use super::errors;
 use super::history::{History, Owner, StreamPosition};
 use super::metrics::Metrics;
 use super::products::{ProductCache, Products};
-use super::session::Phase;
+use super::session::{Phase, Session};
 use super::store::Store;
 use super::subscribers::{AUTHENTICATION_FAILED, Affected};
 use crate::rest::Failure;
 use axum::http::StatusCode;
 use lockstep_translator::login::{CURRENT_SESSION, Connection, Gateways, LoginError, Rejection, Route, WrongPartition};
-use lockstep_wire::soup::{CLIENT_HEARTBEAT, ServerInput};
-use std::hash::{BuildHasher, RandomState};
+use lockstep_wire::soup::{CLIENT_HEARTBEAT, KeysFull, ServerInput};
 use std::io;
+use std::pin::pin;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
@@ -46,25 +47,32 @@ pub struct Link<'a> {
     pub metrics: &'a Metrics,
 }
 
-/// The first connection of a login with the catch-up that must follow, or a refusal that every gateway would repeat.
-type FirstLogin<'a> = Result<(Connection, CatchUp<'a>), Failure>;
+/// The first connection of a login, which is at the end of the stream, and the catch-up that must follow.
+struct FirstLogin<'a> {
+    connection: Connection,
+    catch_up: CatchUp<'a>,
+    /// How long the venue has taken to answer a query.
+    round_trip: Duration,
+}
+
+/// How a login has ended, unless it was refused.
+enum Ending {
+    Disconnected,
+    /// A cancel needs a connection at the end of the stream.
+    Interrupted,
+    /// The catch-up has failed.
+    Failed(io::Error),
+}
 
 impl Link<'_> {
     /// Keeps the key logged in while it is in use. Returns when the key has been idle.
     pub async fn run(&self) {
         let mut backoff = BACKOFF_MIN;
         while self.await_demand().await {
-            let pause = match self.log_in().await {
-                Ok(connection) => {
-                    self.metrics.logins.inc();
-                    self.metrics.sessions.inc();
-                    // The cause of a disconnect is ignored: if it persists, the next login fails and reports it.
-                    let _ = self.relay(connection).await;
-                    self.metrics.sessions.dec();
-                    self.active_key.update(|state| {
-                        state.session.handle_disconnect();
-                        state.save();
-                    });
+            let result = self.connect().await;
+            self.active_key.update(|state| state.early = EarlyCancels::default());
+            let pause = match result {
+                Ok(()) => {
                     backoff = BACKOFF_MIN;
                     RECONNECT_PAUSE
                 }
@@ -117,39 +125,84 @@ impl Link<'_> {
         }
     }
 
-    /// Logs in, and brings the history to the current trading session. The error is what waiting requests get.
-    async fn log_in(&self) -> Result<Connection, Failure> {
-        let products = self.venue.products.current();
-        if products.revision == 0 {
-            return Err(errors::never_live());
-        }
-        let client = self.active_key.lock().client;
-        let attempt = |route| self.attempt(route, &products);
-        let warn = |error: &LoginError| self.metrics.warn(error);
-        for number in 1..=CATCH_UP_ATTEMPTS {
-            // The first connection stays open until a later one supersedes it: its end could cancel orders.
-            let (_first, mut catch_up) = match self.venue.gateways.try_each(client, LOGIN_TIMEOUT, attempt, warn).await
-            {
-                Ok(result) => result?,
-                Err(error) => {
-                    warn(&error);
-                    break;
-                }
+    /// Logs in, catches up, and serves the key until its connection ends. The error is what waiting requests get.
+    async fn connect(&self) -> Result<(), Failure> {
+        let mut attempt = 1;
+        loop {
+            let products = self.venue.products.current();
+            let has_products = products.revision != 0;
+            let must_cancel = {
+                let early = &self.active_key.lock().early;
+                early.is_wanted && (early.is_slow || !has_products)
             };
-            catch_up.is_last_attempt = number == CATCH_UP_ATTEMPTS;
-            // The future is boxed so that a key does not keep its memory after the login.
-            match Box::pin(catch_up.run()).await {
-                Ok(connection) => {
-                    // The marker is a random channel from 1 to 255.
-                    let marker = (RandomState::new().hash_one(()) % 255) as u8 + 1;
-                    self.active_key.update(|state| state.session.handle_login(catch_up.end.number, marker));
-                    return Ok(connection);
-                }
-                Err(error) => self.metrics.warn(&format_args!("key {} cannot catch up: {error}", self.key_name())),
+            if !has_products && !must_cancel {
+                return Err(errors::never_live());
             }
-            sleep(RECONNECT_PAUSE + BACKOFF_MIN * (number - 1)).await;
+            let mut first = self.log_in(&products).await?;
+            first.catch_up.is_last_attempt = attempt == CATCH_UP_ATTEMPTS;
+            let ending = if must_cancel && let Err(error) = self.cancel_early(&mut first).await {
+                Ending::Failed(error)
+            } else if has_products {
+                self.catch_up_and_relay(first).await
+            } else {
+                return Err(errors::never_live());
+            };
+            let error = match ending {
+                Ending::Disconnected => return Ok(()),
+                Ending::Interrupted => continue,
+                Ending::Failed(error) => error.to_string(),
+            };
+            self.metrics.warn(&format_args!("key {} cannot catch up: {error}", self.key_name()));
+            if attempt == CATCH_UP_ATTEMPTS {
+                let is_full = error.starts_with(KeysFull::PREFIX);
+                return Err(errors::not_sent(if is_full { &error } else { "the venue is not available" }));
+            }
+            sleep(RECONNECT_PAUSE + BACKOFF_MIN * (attempt - 1)).await;
+            attempt += 1;
         }
-        Err(errors::not_sent("the venue is not available"))
+    }
+
+    /// Opens the first connection, through any gateway.
+    async fn log_in<'a>(&'a self, products: &'a Products) -> Result<FirstLogin<'a>, Failure> {
+        let client = self.active_key.lock().client;
+        let warn = |error: &LoginError| self.metrics.warn(error);
+        let result = self.venue.gateways.try_each(client, LOGIN_TIMEOUT, |route| self.attempt(route, products), warn);
+        result.await.inspect_err(warn).unwrap_or_else(|_| Err(errors::not_sent("the venue is not available")))
+    }
+
+    async fn cancel_early(&self, first: &mut FirstLogin<'_>) -> io::Result<()> {
+        Box::pin(early_cancels::serve(self.active_key, &mut first.connection, &self.venue.products)).await?;
+        first.catch_up.end.number = first.connection.soup.next_number().0;
+        Ok(())
+    }
+
+    async fn catch_up_and_relay(&self, first: FirstLogin<'_>) -> Ending {
+        let FirstLogin { connection: first_connection, catch_up, round_trip } = first;
+        let mut interruption = pin!(early_cancels::interruption(self.active_key, round_trip));
+        // The future is boxed so that a key does not keep its memory after the login.
+        let connection = tokio::select! {
+            result = Box::pin(catch_up.run()) => match result {
+                Ok(connection) => connection,
+                Err(error) => return Ending::Failed(error),
+            },
+            () = &mut interruption => return Ending::Interrupted,
+        };
+        // The first connection has stayed open until a later one superseded it, because its end could cancel orders.
+        drop(first_connection);
+        self.active_key.update(|state| state.session.handle_login(catch_up.end.number, Session::random_marker()));
+        self.metrics.logins.inc();
+        self.metrics.sessions.inc();
+        let ending = tokio::select! {
+            // The cause of a disconnect is ignored: if it persists, the next login fails and reports it.
+            _ = self.relay(connection) => Ending::Disconnected,
+            () = &mut interruption => Ending::Interrupted,
+        };
+        self.metrics.sessions.dec();
+        self.active_key.update(|state| {
+            state.session.handle_disconnect();
+            state.save();
+        });
+        ending
     }
 
     fn key_name(&self) -> String {
@@ -157,12 +210,12 @@ impl Link<'_> {
     }
 
     /// Logs in through one gateway, to find where the stream ends. An I/O error or a wrong partition concerns only that
-    /// gateway.
+    /// gateway, and a [`Failure`] is a refusal that every gateway would repeat.
     async fn attempt<'a>(
         &'a self,
         route: Route,
         products: &'a Products,
-    ) -> io::Result<Result<FirstLogin<'a>, WrongPartition>> {
+    ) -> io::Result<Result<Result<FirstLogin<'a>, Failure>, WrongPartition>> {
         let refused = |why| Ok(Ok(Err(why)));
         if self.active_key.lock().is_closed {
             return refused(errors::closed());
@@ -176,8 +229,12 @@ impl Link<'_> {
             }
             Err(_) => return refused(errors::not_sent("no trading day is open")),
         };
+        let sent_at = Instant::now();
         let response = first.query(None).await?;
-        if let Err(wrong) = response.check_partition(products.partition) {
+        // Without products, only cancels are sent, and the partition is not known.
+        if products.revision != 0
+            && let Err(wrong) = response.check_partition(products.partition)
+        {
             return Ok(Err(wrong));
         }
         let Some(terms) = response.session_terms else {
@@ -194,7 +251,7 @@ impl Link<'_> {
         let store = &venue.store;
         let catch_up =
             CatchUp { active_key, store, metrics, products, route, owner, terms, end, is_last_attempt: false };
-        Ok(Ok(Ok((first, catch_up))))
+        Ok(Ok(Ok(FirstLogin { connection: first, catch_up, round_trip: sent_at.elapsed() })))
     }
 
     /// Passes bytes between the session and the venue. Returns when the connection has ended, or the key is idle and
@@ -253,7 +310,10 @@ impl Link<'_> {
             })?;
             state.save_if_due();
             match state.session.phase {
-                Phase::Ready => state.is_loading = false,
+                Phase::Ready if state.is_loading || state.early.is_slow => {
+                    state.is_loading = false;
+                    state.early = EarlyCancels::default();
+                }
                 // The session has left in order to log in again.
                 Phase::Down => state.is_wanted = true,
                 _ => {}

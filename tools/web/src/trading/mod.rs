@@ -6,11 +6,12 @@
 //! service           the keys that are in use; each is an `active_key`, and `link` is its OUCH connection
 //! session           one key's protocol state, without I/O; with `subscribers`
 //! history           turns its stream into `rows`; `catch_up` reads what it has missed
+//! early_cancels     interrupts a long catch-up for a cancel
 //! store             the database of those rows, from which `http` serves lists
 //! ```
 //! **Invariants:**
 //! - A request reaches only the session of the key that has signed it, and no login precedes that check.
-//! - No request is ever sent twice, and none before the stream has been read up to the login. A login ends the
+//! - No request is ever sent twice, and no order before the stream has been read up to the login. A login ends the
 //!   session's earlier connection, so the history then has every order that any process has sent.
 //! - The threads that serve orders run only signed connections, no public handler, and never take the hub's lock.
 //! - An error other than 504 means that nothing was executed.
@@ -18,6 +19,7 @@
 mod active_key;
 mod catch_up;
 mod config;
+mod early_cancels;
 mod errors;
 mod history;
 mod http;

@@ -1,6 +1,7 @@
 //! Orders, cancels and queries: each sends its OUCH requests, and waits for their outcome.
 
 use super::active_key::{ActiveKey, REQUEST_TIMEOUT, State};
+use super::early_cancels::{self, Target};
 use super::errors;
 use super::history::Watch;
 use super::products::{Prices, Product};
@@ -281,6 +282,13 @@ impl Operation {
 
     /// Cancels the order that a path names, and returns its id.
     pub async fn cancel(&self, name: &str) -> Result<u64, Failure> {
+        let target = match name.strip_prefix(CLIENT_PREFIX) {
+            Some(client_oid) => Target::Named(wire_client_id(client_oid)),
+            None => Target::Id(name.parse().map_err(|_| errors::order_not_found())?),
+        };
+        if let Some(watches) = early_cancels::cancel(&self.active_key, target, self.deadline).await? {
+            return canceled_ids(&watches).pop().ok_or_else(errors::already_done);
+        }
         let id = self.resolve(name).await?.id;
         if lockstep_runtime::injected::has("api-drops-cancels") {
             return Ok(id);
@@ -300,10 +308,12 @@ impl Operation {
     /// Cancels all orders, also those in flight, of one product or all. Returns the ids of those that did not fill.
     pub async fn cancel_all(&self, product: Option<&Product>) -> Result<Vec<u64>, Failure> {
         let symbol = product.map(|it| it.symbol);
+        let target = Target::All(symbol);
+        if let Some(watches) = early_cancels::cancel(&self.active_key, target, self.deadline).await? {
+            return Ok(canceled_ids(&watches));
+        }
         let cancel = |session: &mut Session| {
-            let history = &session.history;
-            let named = history.live_orders().filter(|order| symbol.is_none_or(|symbol| symbol == order.symbol));
-            let watches = Vec::from_iter(named.filter_map(|order| history.watch(order.id).cloned()));
+            let watches = target.live_orders(&session.history);
             for watch in &watches {
                 session.cancel(watch.id);
             }
@@ -320,13 +330,14 @@ impl Operation {
     async fn await_ends(&self, watches: Vec<Watch>, epoch: u64) -> Result<Vec<u64>, Failure> {
         let have_ended = |_: &mut Session| watches.iter().rev().all(|watch| watch.ended().is_some()).then_some(());
         self.active_key.response(self.deadline, epoch, have_ended).await.ok_or_else(errors::unknown_outcome)?;
-        Ok(watches
-            .iter()
-            .filter_map(Watch::ended)
-            .filter(|order| !order.unfilled().is_zero())
-            .map(|order| order.id)
-            .collect())
+        Ok(canceled_ids(&watches))
     }
+}
+
+/// The ids of the orders that have ended without being filled completely.
+fn canceled_ids(watches: &[Watch]) -> Vec<u64> {
+    let ended = watches.iter().filter_map(Watch::ended);
+    Vec::from_iter(ended.filter(|order| !order.unfilled().is_zero()).map(|order| order.id))
 }
 
 /// Charges rows to a key's rate limit, which can go into debt.

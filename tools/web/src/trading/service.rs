@@ -112,7 +112,13 @@ impl Service {
         let mut state = active_key.lock();
         state.client = client;
         state.last_request = Instant::now();
-        if !state.requests.try_take(now.monotonic_ns) {
+        if parts[0] == b"DELETE" {
+            if !state.cancels.try_take(now.monotonic_ns) {
+                return Err(errors::rate_limited(format_args!(
+                    "a key may send {rate} cancels a second; DELETE /orders cancels many orders at once"
+                )));
+            }
+        } else if !state.requests.try_take(now.monotonic_ns) {
             return Err(errors::rate_limited(format_args!(
                 "a key may send {rate} requests a second, and a long list counts as several"
             )));

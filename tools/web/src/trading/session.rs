@@ -25,6 +25,7 @@ use lockstep_wire::ouch::outbound::{AccountQueryResponseView, Balance, TradingTe
 use lockstep_wire::ouch::{AppendageBuffer, INBOUND_LENGTH_MAX, OptionTag, Outbound};
 use lockstep_wire::soup::{FRAME_HEADER_LENGTH, encode_unsequenced};
 use std::collections::{HashMap, VecDeque};
+use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, OnceLock};
 
 const MESSAGES_MISSING: &str = "messages are missing: fetch your orders and fills, and subscribe again";
@@ -134,6 +135,11 @@ impl Session {
     pub fn skip_to(&mut self, resumption: &Resumption) {
         self.history.skip_to(resumption);
         self.subscribers.interrupt(MESSAGES_MISSING);
+    }
+
+    /// A random channel from 1 to 255, for [`Self::handle_login`].
+    pub fn random_marker() -> u8 {
+        (RandomState::new().hash_one(()) % 255) as u8 + 1
     }
 
     /// Begins a connection, and requests the restatement. The messages before `live_from` precede the login. `marker`

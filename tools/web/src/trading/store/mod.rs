@@ -34,6 +34,7 @@ pub use worker::{Settings, open_lock_file};
 use super::history::{Batch, Gap, History, Owner, Progress};
 use super::metrics::HistoryMetrics;
 use crate::limits::Now;
+use redb::ReadableTable;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
@@ -199,14 +200,17 @@ impl Lease {
         drop(receiver);
     }
 
-    /// Returns the stored cuts, and removes them, because a later process would take outdated cuts for current ones.
-    pub async fn take_cuts(&self) -> Option<Cuts> {
+    /// The cuts that a predecessor has stored.
+    pub async fn read_cuts(&self) -> Option<Cuts> {
         let session = self.owner.session_id;
-        let cuts = self.call(move |tables| match tables.cuts.remove(session)? {
-            Some(bytes) => Ok(Some(stored::decode(bytes.value())?)),
-            None => Ok(None),
-        });
+        let cuts = self.call(move |tables| tables.cuts.get(session)?.map(|it| stored::decode(it.value())).transpose());
         cuts.await.flatten()
+    }
+
+    /// Removes the stored cuts without waiting, because a later process would take outdated cuts for current ones.
+    pub fn remove_cuts(&self) {
+        let session = self.owner.session_id;
+        drop(self.submit(move |tables| Ok(tables.cuts.remove(session).map(drop)?)));
     }
 
     /// See [`Tables::checkpoints`].

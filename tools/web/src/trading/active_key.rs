@@ -53,6 +53,8 @@ pub struct State {
     pub last_request: Instant,
     /// A request waits for a login.
     pub is_wanted: bool,
+    /// The venue has refused the credentials at the last login that it has answered.
+    pub is_revoked: bool,
     /// This process has stopped serving trading.
     pub is_closed: bool,
 }
@@ -124,6 +126,7 @@ impl ActiveKey {
             early: EarlyCancels::default(),
             last_request: Instant::now(),
             is_wanted: false,
+            is_revoked: false,
             is_closed: false,
         };
         Self {

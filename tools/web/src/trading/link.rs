@@ -16,6 +16,7 @@ use lockstep_translator::login::{CURRENT_SESSION, Connection, Gateways, LoginErr
 use lockstep_wire::soup::{CLIENT_HEARTBEAT, KeysFull, ServerInput};
 use std::io;
 use std::pin::pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
@@ -26,7 +27,7 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(15);
 const TICK: Duration = Duration::from_secs(1);
 /// The pause after a connection has ended. Another client of the same user may have ended it, and would never get in.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
-/// The pause after a failed login. It doubles for a revoked key, whose logins count against its address.
+/// The pause after a failed login. It doubles for a revoked key, because a replaced one costs the venue a hash.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 /// A key with open orders logs in again after this time even without a request, so that its fills are stored before the
 /// venue trims them. Sooner, it would keep displacing another instance.
@@ -39,6 +40,8 @@ pub struct Venue {
     pub gateways: Gateways,
     pub products: ProductCache,
     pub store: Store,
+    /// The number of active keys whose last login was not authorized.
+    pub revoked_count: AtomicUsize,
 }
 
 pub struct Link<'a> {
@@ -79,6 +82,9 @@ impl Link<'_> {
                 Err(why) => {
                     self.metrics.login_failures.inc();
                     let is_revoked = why.0 == StatusCode::UNAUTHORIZED;
+                    if is_revoked {
+                        self.set_revoked(true);
+                    }
                     self.active_key.update(|state| {
                         if is_revoked {
                             state.session.subscribers.fail(Affected::All, AUTHENTICATION_FAILED, &why.1);
@@ -98,6 +104,16 @@ impl Link<'_> {
             };
             sleep(pause).await;
             self.active_key.update(|state| state.session.phase = Phase::Down);
+        }
+    }
+
+    /// Records whether the venue has refused the key's credentials.
+    pub fn set_revoked(&self, is_revoked: bool) {
+        let was_revoked = std::mem::replace(&mut self.active_key.lock().is_revoked, is_revoked);
+        if is_revoked && !was_revoked {
+            self.venue.revoked_count.fetch_add(1, Ordering::Relaxed);
+        } else if was_revoked && !is_revoked {
+            self.venue.revoked_count.fetch_sub(1, Ordering::Relaxed);
         }
     }
 
@@ -139,6 +155,7 @@ impl Link<'_> {
                 return Err(errors::never_live());
             }
             let mut first = self.log_in(&products).await?;
+            self.set_revoked(false);
             first.catch_up.is_last_attempt = attempt == CATCH_UP_ATTEMPTS;
             let ending = if must_cancel && let Err(error) = self.cancel_early(&mut first).await {
                 Ending::Failed(error)

@@ -20,10 +20,14 @@ use lockstep_translator::login::{Gateways, Principal};
 use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::AtomicU32;
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
+
+/// So many revoked keys may keep sending requests without counting against `keys_max`. Each stays in memory for the
+/// backoff of its logins.
+const REVOKED_KEYS_MAX: usize = 10_000;
 
 /// The keys in use, by the padded user and the password. So a revoked key shares nothing with its user's new one.
 /// `None` once closed.
@@ -62,6 +66,7 @@ impl Service {
                 gateways: Gateways::new(gateways, config.proxy_source),
                 products: ProductCache::new(hub),
                 store,
+                revoked_count: AtomicUsize::new(0),
             },
             config,
             memory,
@@ -93,7 +98,7 @@ impl Service {
         let mut active_keys = self.active_keys();
         let active_keys = active_keys.as_mut().ok_or_else(errors::closed)?;
         if !active_keys.contains_key(&name) {
-            if active_keys.len() >= self.config.keys_max as usize {
+            if self.keys_in_use(active_keys.len()) >= self.config.keys_max as usize {
                 let why = format!("keys_max ({}) keys are in use; the operator can raise it", self.config.keys_max);
                 self.metrics.warn(&why);
                 return Err(errors::not_sent(why));
@@ -103,7 +108,6 @@ impl Service {
             let active_key = Arc::new(ActiveKey::new(key.kind, session, client, requests));
             self.runtime.spawn(Arc::clone(self).serve(name.clone(), Arc::clone(&active_key)));
             active_keys.insert(name.clone(), active_key);
-            self.metrics.keys.inc();
             if key.kind == KeyKind::Legacy {
                 self.metrics.record_legacy_key(login.user);
             }
@@ -129,17 +133,23 @@ impl Service {
         Ok(Arc::clone(active_key))
     }
 
+    /// How many of `active_count` keys count against `keys_max`.
+    fn keys_in_use(&self, active_count: usize) -> usize {
+        active_count.saturating_sub(self.venue.revoked_count.load(Ordering::Relaxed).min(REVOKED_KEYS_MAX))
+    }
+
     /// Runs a key's connection, and removes the key once it is idle.
     async fn serve(self: Arc<Self>, name: Vec<u8>, active_key: Arc<ActiveKey>) {
+        let link = Link { active_key: &active_key, venue: &self.venue, metrics: &self.metrics };
         loop {
-            Link { active_key: &active_key, venue: &self.venue, metrics: &self.metrics }.run().await;
+            link.run().await;
             // A request may have been admitted meanwhile. Admission takes this lock, so none can follow the check.
             let mut active_keys = self.active_keys();
             if active_key.lock().is_idle(Instant::now()) {
                 if let Some(active_keys) = active_keys.as_mut() {
                     active_keys.remove(&name);
                 }
-                self.metrics.keys.dec();
+                link.set_revoked(false);
                 return;
             }
         }
@@ -157,6 +167,8 @@ impl Service {
     pub fn scrape(&self) -> String {
         // The database's thread cannot report that it hangs.
         self.metrics.history.available.set(self.venue.store.is_available().into());
+        let active_count = self.active_keys().as_ref().map_or(0, HashMap::len);
+        self.metrics.keys.set(self.keys_in_use(active_count) as i64);
         self.metrics.encode()
     }
 

@@ -10,7 +10,9 @@ use crate::request::{ALL_PRODUCTS, Channel, Request, RequestError, SUBSCRIPTIONS
 use crate::stream::{Status, Stream};
 use crate::subscribers::{SubscriberId, Subscribers};
 use lockstep_client::feed::{Book, BookError, FeedEvent, Start};
+use lockstep_service::admission::Client;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use thiserror::Error;
@@ -44,6 +46,8 @@ pub(crate) trait Observer: std::fmt::Debug + Send + Sync {
 pub struct Hub {
     /// The partition of the market, from a checkpoint or from the first node that has responded.
     pub partition: Option<u8>,
+    /// The process also serves the trading API, so the subscribers without a key have further limits.
+    pub is_beside_trading: bool,
     limits: Limits,
     market: Market,
     catalog: Catalog,
@@ -250,8 +254,8 @@ impl Hub {
     }
 
     /// Adds a subscriber. The caller sends what appears in its queue, and finally calls [`Self::disconnect`].
-    pub fn connect(&mut self) -> (SubscriberId, Arc<Outbox>) {
-        self.subscribers.connect(&self.limits)
+    pub fn connect(&mut self, address: IpAddr) -> (SubscriberId, Arc<Outbox>) {
+        self.subscribers.connect(Client::at(address), &self.limits)
     }
 
     pub fn disconnect(&mut self, id: SubscriberId) {
@@ -303,13 +307,18 @@ impl Hub {
         now: Now,
     ) -> Result<(), RequestError> {
         self.check_products(pairs.iter().map(|(channel, product)| (*channel, product)))?;
-        let Some(subscriber) = self.subscribers.by_id.get_mut(&id) else {
+        let Some(subscriber) = self.subscribers.by_id.get(&id) else {
             return Ok(());
         };
         pairs.retain(|pair| !subscriber.subscriptions.contains(pair));
-        if subscriber.subscriptions.len() + pairs.len() > SUBSCRIPTIONS_MAX {
+        let count = subscriber.subscriptions.len() + pairs.len();
+        if count > SUBSCRIPTIONS_MAX {
             return Err(RequestError::TooMany);
         }
+        if self.is_beside_trading {
+            self.subscribers.check_without_key(id, count)?;
+        }
+        let subscriber = self.subscribers.by_id.get_mut(&id).expect("it was found above");
         subscriber.subscriptions.extend(pairs.iter().cloned());
         if pairs.remove(&(Channel::Status, ALL_PRODUCTS.to_owned())) {
             let cursor = StatusCursor { outbox: Arc::clone(&subscriber.outbox), next_instrument: Some(0) };

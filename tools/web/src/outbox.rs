@@ -190,9 +190,14 @@ impl Outbox {
         self.lock().is_closed
     }
 
-    /// The connection has a key, so it is not closed for the memory that those without one take.
+    /// The connection has a key, so neither the memory nor the limits of those without one affect it.
     pub fn mark_signed(&self) {
         self.lock().is_signed = true;
+        self.filled.notify_one();
+    }
+
+    pub(crate) fn is_signed(&self) -> bool {
+        self.lock().is_signed
     }
 
     /// `None` if the queue is empty.

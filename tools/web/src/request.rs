@@ -10,6 +10,13 @@ use thiserror::Error;
 pub const REQUEST_BYTES_MAX: usize = 32 << 10;
 /// The most pairs of channel and product in a request, and of a connection.
 pub const SUBSCRIPTIONS_MAX: usize = 1024;
+/// Beside the trading API, the pairs of a connection without a key count against the next two limits once it has more
+/// than so many. So no subscriber can keep another from following a few products.
+pub const SUBSCRIPTIONS_UNCOUNTED: usize = 32;
+/// The most such pairs of one address. Each causes at least a message a second, on threads that keys use too.
+pub const ADDRESS_SUBSCRIPTIONS_MAX: usize = 16 * SUBSCRIPTIONS_MAX;
+/// The most such pairs of all addresses.
+pub const TOTAL_SUBSCRIPTIONS_MAX: usize = 4 * ADDRESS_SUBSCRIPTIONS_MAX;
 /// Stands for all products, also later ones, in a subscription to `status` that names none. No product has this id.
 pub(crate) const ALL_PRODUCTS: &str = "*";
 /// The most characters of a client's text that an error repeats.
@@ -63,6 +70,11 @@ pub enum RequestError {
     NoProduct,
     #[error("a connection has at most {SUBSCRIPTIONS_MAX} pairs of channel and product; open another")]
     TooMany,
+    #[error(
+        "without a key, {whose} may have {max} pairs of channel and product beyond {SUBSCRIPTIONS_UNCOUNTED} for each \
+         connection; subscribe to less, or to `user` first"
+    )]
+    TooManyWithoutKey { whose: &'static str, max: usize },
     #[error("no reference data has arrived from the venue yet; retry when GET /ready succeeds")]
     NotReady,
 }

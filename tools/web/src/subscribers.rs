@@ -1,9 +1,12 @@
-//! The connected subscribers, and the limit on their total memory.
+//! The connected subscribers, and the limits on their total memory and subscriptions.
 
 use crate::limits::{Limits, Now};
 use crate::messages::{Response, Subscription};
 use crate::outbox::{Memory, Outbox, close_code};
-use crate::request::Channel;
+use crate::request::{
+    ADDRESS_SUBSCRIPTIONS_MAX, Channel, RequestError, SUBSCRIPTIONS_UNCOUNTED, TOTAL_SUBSCRIPTIONS_MAX,
+};
+use lockstep_service::admission::Client;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -14,6 +17,7 @@ pub struct SubscriberId(u64);
 #[derive(Debug)]
 pub(crate) struct Subscriber {
     pub outbox: Arc<Outbox>,
+    address: Client,
     /// By product id. The products' topics hold the same pairs, except that for the status of all products.
     pub subscriptions: BTreeSet<(Channel, String)>,
 }
@@ -38,13 +42,37 @@ pub(crate) struct Subscribers {
 }
 
 impl Subscribers {
-    pub fn connect(&mut self, limits: &Limits) -> (SubscriberId, Arc<Outbox>) {
+    pub fn connect(&mut self, address: Client, limits: &Limits) -> (SubscriberId, Arc<Outbox>) {
         let id = SubscriberId(self.next_id);
         self.next_id += 1;
         let outbox = Arc::new(Outbox::new(limits.backlog_bytes_max));
-        let subscriber = Subscriber { outbox: Arc::clone(&outbox), subscriptions: BTreeSet::new() };
+        let subscriber = Subscriber { outbox: Arc::clone(&outbox), address, subscriptions: BTreeSet::new() };
         self.by_id.insert(id, subscriber);
         (id, outbox)
+    }
+
+    /// Checks that the subscribers without a key stay within their limits if `id` has `count` subscriptions.
+    pub fn check_without_key(&self, id: SubscriberId, count: usize) -> Result<(), RequestError> {
+        let own = &self.by_id[&id];
+        if count <= SUBSCRIPTIONS_UNCOUNTED.max(own.subscriptions.len()) || own.outbox.is_signed() {
+            return Ok(());
+        }
+        let mut of_address = 0;
+        let mut total = 0;
+        for (other_id, other) in &self.by_id {
+            let count = if *other_id == id { count } else { other.subscriptions.len() };
+            if count > SUBSCRIPTIONS_UNCOUNTED && !other.outbox.is_signed() {
+                total += count - SUBSCRIPTIONS_UNCOUNTED;
+                of_address += if other.address == own.address { count - SUBSCRIPTIONS_UNCOUNTED } else { 0 };
+            }
+        }
+        if of_address > ADDRESS_SUBSCRIPTIONS_MAX {
+            Err(RequestError::TooManyWithoutKey { whose: "one address", max: ADDRESS_SUBSCRIPTIONS_MAX })
+        } else if total > TOTAL_SUBSCRIPTIONS_MAX {
+            Err(RequestError::TooManyWithoutKey { whose: "all addresses", max: TOTAL_SUBSCRIPTIONS_MAX })
+        } else {
+            Ok(())
+        }
     }
 
     /// Closes the subscribers that have lagged longest, until messages and queues fit the limit. One with a key is

@@ -18,7 +18,9 @@ use lockstep_service::throttle::{Throttle, Throttled};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::sync::Notify;
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_tungstenite::WebSocketStream;
 use tungstenite::error::ProtocolError;
@@ -58,6 +60,9 @@ pub(crate) type Interceptor = Box<dyn FnMut(Bytes) -> Option<Bytes> + Send>;
 /// A channel that needs credentials.
 pub(crate) trait PrivateChannel: Send + Sync {
     fn connect(self: Arc<Self>, socket: Socket, connection: Arc<Connection>) -> Interceptor;
+
+    /// The threads that write to signed connections. The output of other subscribers delays nothing there.
+    fn writers(&self) -> Handle;
 }
 
 /// Disconnects a subscriber, also if its task is aborted.
@@ -146,18 +151,19 @@ pub(crate) async fn serve(
     let socket = Throttled::new(TokioIo::new(upgraded));
     let socket = Transport::from_raw_socket(socket, Role::Server, Some(config)).await;
     let (sink, stream) = socket.split();
-    let (id, outbox) = hub.lock().connect();
+    let (id, outbox) = hub.lock().connect(connection.peer.ip());
     let subscriber =
         Subscriber { hub, id, outbox: Arc::clone(&outbox), connection, budgets, statuses_due: Notify::new() };
     let evict = Arc::new(Notify::new());
     let socket = Socket { peer: connection.peer, outbox: Arc::clone(&outbox), evict: Arc::clone(&evict) };
+    let signed_writers = private.as_ref().map(|channel| channel.writers());
     let intercept = match private {
         Some(channel) => channel.connect(socket, Arc::clone(connection)),
         None => Box::new(Some),
     };
     tokio::select! {
         () = receive(stream, intercept, &subscriber) => {}
-        _ = send(sink, &outbox) => {}
+        () = send(sink, &outbox, signed_writers) => {}
         () = subscriber.send_first_statuses() => {}
         () = subscriber.closed() => {}
         () = connection.admission.evicted() => {}
@@ -202,10 +208,28 @@ async fn receive(mut stream: SplitStream<Transport>, mut intercept: Interceptor,
     }
 }
 
-/// Returns only with an error. Each batch of frames is one write.
-async fn send(mut sink: SplitSink<Transport, Message>, outbox: &Outbox) -> Result<(), Error> {
+/// Returns only after an error. Once the connection is signed, it continues on `signed_writers`.
+async fn send(mut sink: SplitSink<Transport, Message>, outbox: &Arc<Outbox>, signed_writers: Option<Handle>) {
+    let must_move = || signed_writers.is_some() && outbox.is_signed();
+    if send_until(&mut sink, outbox, must_move).await.is_ok()
+        && let Some(runtime) = signed_writers
+    {
+        // Dropping the set ends the task.
+        let mut task = JoinSet::new();
+        let outbox = Arc::clone(outbox);
+        task.spawn_on(async move { send_until(&mut sink, &outbox, || false).await }, &runtime);
+        task.join_next().await;
+    }
+}
+
+/// Each batch of frames is one write.
+async fn send_until(
+    sink: &mut SplitSink<Transport, Message>,
+    outbox: &Outbox,
+    is_done: impl Fn() -> bool,
+) -> Result<(), Error> {
     let mut frames = Vec::new();
-    loop {
+    while !is_done() {
         outbox.take(&mut frames);
         if frames.is_empty() {
             outbox.filled().await;
@@ -216,6 +240,7 @@ async fn send(mut sink: SplitSink<Transport, Message>, outbox: &Outbox) -> Resul
         }
         sink.flush().await?;
     }
+    Ok(())
 }
 
 fn message(frame: Frame) -> Message {

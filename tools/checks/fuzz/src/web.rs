@@ -43,7 +43,7 @@ pub mod web_request {
             Err(_) => {}
         }
         let mut hub = Hub::new(Limits::default());
-        let (id, outbox) = hub.connect();
+        let (id, outbox) = hub.connect([127, 0, 0, 1].into());
         hub.handle_request(id, request, Now::default());
         let mut frames = Vec::new();
         outbox.take(&mut frames);

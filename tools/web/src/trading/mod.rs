@@ -119,6 +119,8 @@ struct Running {
     runtime: Runtime,
     /// Accepts, performs TLS handshakes, and reads the requests of connections that are not signed yet.
     handshakes: Runtime,
+    /// Writes to the signed WebSockets, which may also have market data.
+    writers: Runtime,
 }
 
 impl Trading {
@@ -147,6 +149,7 @@ impl Trading {
         self.drain();
         let runtime = start_runtime("trading", core_count())?;
         let handshakes = start_runtime("handshake", core_count().div_ceil(2))?;
+        let writers = start_runtime("user", core_count().div_ceil(2))?;
         let context = runtime.enter();
         let service = Arc::new(Service::new(
             self.config.clone(),
@@ -154,6 +157,7 @@ impl Trading {
             self.gateways.clone(),
             &self.hub,
             self.history.clone(),
+            writers.handle().clone(),
         )?);
         drop(context);
         let connections_max = self.config.connections_max as usize;
@@ -172,13 +176,15 @@ impl Trading {
         let metrics = HttpServer::for_scrapes(metrics, SCRAPES_MAX, SCRAPE_TIMEOUT);
         let acceptors = [api, metrics].into_iter().zip(listeners).map(|(server, it)| server.accept(&handshakes, it));
         let acceptors = acceptors.collect::<io::Result<_>>()?;
-        self.running = Some(Running { acceptors, service, admissions, runtime, handshakes });
+        self.running = Some(Running { acceptors, service, admissions, runtime, handshakes, writers });
         Ok(())
     }
 
     /// Closes every connection and login, so that another process can take the keys over.
     pub fn drain(&mut self) {
-        let Some(Running { acceptors, service, admissions, runtime, handshakes }) = self.running.take() else { return };
+        let Some(Running { acceptors, service, admissions, runtime, handshakes, writers }) = self.running.take() else {
+            return;
+        };
         drop(acceptors);
         service.close();
         let deadline = Instant::now() + DRAIN_TIMEOUT;
@@ -188,6 +194,7 @@ impl Trading {
         std::thread::sleep(DRAIN_STEP);
         admissions.evict_all();
         handshakes.shutdown_timeout(DRAIN_TIMEOUT);
+        writers.shutdown_timeout(DRAIN_TIMEOUT);
         runtime.shutdown_timeout(DRAIN_TIMEOUT);
         service.venue.store.stop();
     }

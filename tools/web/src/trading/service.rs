@@ -41,6 +41,8 @@ pub struct Service {
     pub requests: AtomicU32,
     /// The threads that serve orders. [`Self::admit`] is also called on others.
     pub runtime: Handle,
+    /// The threads that write to signed WebSockets.
+    pub writers: Handle,
     pub venue: Venue,
     key: MasterKeys,
     active_keys: Mutex<ActiveKeys>,
@@ -53,6 +55,7 @@ impl Service {
         gateways: AddressList,
         hub: &SharedHub,
         history: Settings,
+        writers: Handle,
     ) -> io::Result<Self> {
         let memory = hub.lock().memory();
         let metrics = Metrics::default();
@@ -73,6 +76,7 @@ impl Service {
             metrics,
             requests: AtomicU32::new(0),
             runtime: Handle::current(),
+            writers,
             key,
             active_keys: Mutex::new(Some(HashMap::new())),
         })

@@ -346,6 +346,36 @@ fn repeated_subscriptions_cannot_keep_the_hub_building_snapshots() {
     assert_eq!(other.read_types(), ["subscriptions", "snapshot"]);
 }
 
+/// Regression: one address subscribed 1,900 connections to the heartbeats of 500 products, and delayed every key's fills.
+#[test]
+fn beside_the_trading_api_many_subscriptions_need_a_key() {
+    let ids = Vec::from_iter((1..=544).map(|number| format!("P{number}-USD")));
+    let instruments = Vec::from_iter((1..).zip(&ids).map(|(number, id)| instrument(number, id)));
+    let venue = Venue::live_with(Limits::default(), instruments);
+    let subscribe = |host, count: usize, has_key| {
+        let mut client = venue.connect_from(host);
+        if has_key {
+            client.outbox.mark_signed();
+        }
+        let request = json!({"type": "subscribe", "channels": ["heartbeat"], "product_ids": ids[..count]});
+        venue.request(&client, &request.to_string());
+        client.read()[0]["reason"].as_str().map(str::to_owned)
+    };
+    venue.hub.lock().is_beside_trading = true;
+    for host in 1..=4 {
+        // Each connection has 512 pairs that count.
+        for _ in 0..32 {
+            assert_eq!(subscribe(host, 544, false), None);
+        }
+        assert!(subscribe(host, 33, false).unwrap().contains("one address may have 16384"));
+    }
+    assert!(subscribe(5, 33, false).unwrap().contains("all addresses may have 65536"));
+    assert_eq!([subscribe(1, 32, false), subscribe(1, 544, true)], [None, None]);
+
+    venue.hub.lock().is_beside_trading = false;
+    assert_eq!(subscribe(1, 544, false), None, "a feed without the trading API has no such limit");
+}
+
 proptest! {
     #[test]
     fn any_request_gets_exactly_one_response(at in 0..80usize, length in 0..4usize, noise in ".{0,6}") {

@@ -236,7 +236,11 @@ impl Venue {
     }
 
     pub fn connect(&self) -> Client {
-        let (id, outbox) = self.hub.lock().connect();
+        self.connect_from(1)
+    }
+
+    pub fn connect_from(&self, host: u8) -> Client {
+        let (id, outbox) = self.hub.lock().connect([10, 0, 0, host].into());
         Client { id, outbox, partial: Vec::new(), close: None, view: View::default() }
     }
 

@@ -15,6 +15,7 @@ use axum::body::Bytes;
 use axum::http::StatusCode;
 use lockstep_service::http::Connection;
 use std::sync::Arc;
+use tokio::runtime::Handle;
 
 /// What a subscription signs after its timestamp.
 const SIGNED: &[u8] = b"GET/users/self/verify";
@@ -31,6 +32,10 @@ impl PrivateChannel for Service {
     fn connect(self: Arc<Self>, socket: Socket, connection: Arc<Connection>) -> Interceptor {
         let mut client = Client { service: self, socket, connection, active_key: None };
         Box::new(move |request| client.intercept(request))
+    }
+
+    fn writers(&self) -> Handle {
+        self.writers.clone()
     }
 }
 

@@ -17,6 +17,7 @@ use lockstep_wire::ouch::Outbound;
 use lockstep_wire::ouch::outbound::SessionTerms;
 use lockstep_wire::soup::{CLIENT_HEARTBEAT, ServerInput};
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, timeout};
@@ -32,7 +33,7 @@ pub struct CatchUp<'a> {
     pub active_key: &'a ActiveKey,
     pub store: &'a Store,
     pub metrics: &'a Metrics,
-    pub products: &'a Products,
+    pub products: &'a Arc<Products>,
     pub route: Route,
     pub owner: Owner,
     /// The Session Terms that the venue has sent at the login.
@@ -132,7 +133,7 @@ impl CatchUp<'_> {
         }
         let is_current = is_own && self.active_key.lock().has_lease();
         if !is_current {
-            match self.store.attach(self.owner).await {
+            match self.store.attach(self.owner, Arc::clone(self.products)).await {
                 Some((lease, history)) => {
                     if let Some(cuts) = lease.read_cuts().await {
                         self.active_key.lock().cuts = cuts;

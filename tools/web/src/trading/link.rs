@@ -16,6 +16,7 @@ use lockstep_translator::login::{CURRENT_SESSION, Connection, Gateways, LoginErr
 use lockstep_wire::soup::{CLIENT_HEARTBEAT, KeysFull, ServerInput};
 use std::io;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
@@ -180,7 +181,7 @@ impl Link<'_> {
     }
 
     /// Opens the first connection, through any gateway.
-    async fn log_in<'a>(&'a self, products: &'a Products) -> Result<FirstLogin<'a>, Failure> {
+    async fn log_in<'a>(&'a self, products: &'a Arc<Products>) -> Result<FirstLogin<'a>, Failure> {
         let client = self.active_key.lock().client;
         let warn = |error: &LoginError| self.metrics.warn(error);
         let result = self.venue.gateways.try_each(client, LOGIN_TIMEOUT, |route| self.attempt(route, products), warn);
@@ -231,7 +232,7 @@ impl Link<'_> {
     async fn attempt<'a>(
         &'a self,
         route: Route,
-        products: &'a Products,
+        products: &'a Arc<Products>,
     ) -> io::Result<Result<Result<FirstLogin<'a>, Failure>, WrongPartition>> {
         let refused = |why| Ok(Ok(Err(why)));
         if self.active_key.lock().is_closed {
@@ -316,6 +317,7 @@ impl Link<'_> {
         let session_name = connection.session;
         let (continues, gap) = self.active_key.update(|state| {
             state.is_wanted = false;
+            state.session.follow_products(&products);
             let end = connection.handle_received(|input| match input {
                 ServerInput::Sequenced { number, payload } => {
                     let position = StreamPosition { session_name, number: number.0 };

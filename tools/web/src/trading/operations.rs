@@ -82,13 +82,14 @@ impl Operation {
             }
             let permit =
                 timeout_at(self.deadline, store.query_permit()).await.map_err(|_| errors::history_unavailable())?;
+            let products = self.service.venue.products.current();
             let mut state = self.active_key.lock();
             if state.session.phase == Phase::Ready {
                 state.save();
                 let lease = state.lease.as_ref().ok_or_else(errors::history_unavailable)?;
                 let active_key = Arc::clone(&self.active_key);
                 // The thread charges the key, because a client that disconnects cancels this future.
-                break lease.query(permit, move |reader| {
+                break lease.query(permit, products, move |reader| {
                     let result = query(reader);
                     charge(&mut active_key.lock(), reader.read_count());
                     result
@@ -124,8 +125,9 @@ impl Operation {
         };
         let Some(mut order) = order else { return Err(errors::uncompared(id)) };
         let Some(product) = order.product.clone() else { return Err(errors::uncompared(id)) };
+        // An id that no product has may be the one from before a rename.
         let is_same_product = product.id == request.product_id
-            || self.service.product(&request.product_id).is_ok_and(|named| named.symbol == product.symbol);
+            || self.service.product(&request.product_id).ok().is_none_or(|named| named.symbol == product.symbol);
         if !is_same_product || !request.repeats(&order, product.scale) {
             // A restatement has the present terms, which a trigger, the price band or a decrement may have changed.
             if order.is_restated && is_same_product && order.terms.is_buy == request.is_buy() {

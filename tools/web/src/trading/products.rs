@@ -7,9 +7,11 @@ use lockstep_runtime::notation::Decimal;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Product {
     pub id: String,
+    /// The venue's id of the instrument, which outlasts a change of `id` or `symbol`. `None` if it is not known.
+    pub instrument: Option<u32>,
     pub symbol: [u8; 8],
     pub scale: Scale,
     pub base: String,
@@ -22,7 +24,7 @@ impl Product {
     /// For the history of an instrument that has been deleted. Its currencies are not known.
     pub fn former(symbol: [u8; 8], scale: Scale) -> Self {
         let id = String::from_utf8_lossy(symbol.trim_ascii_end()).into_owned();
-        Self { id, symbol, scale, base: String::new(), quote: String::new(), fee_rates: None }
+        Self { id, instrument: None, symbol, scale, base: String::new(), quote: String::new(), fee_rates: None }
     }
 
     pub fn price(&self, units: i64) -> Decimal {
@@ -45,13 +47,15 @@ pub struct Products {
     pub partition: u8,
     by_id: HashMap<String, Arc<Product>>,
     by_symbol: HashMap<[u8; 8], Arc<Product>>,
+    by_instrument: HashMap<u32, Arc<Product>>,
 }
 
 impl Products {
     pub fn new(products: impl IntoIterator<Item = Product>) -> Self {
         let by_symbol: HashMap<_, _> = products.into_iter().map(|it| (it.symbol, Arc::new(it))).collect();
         let by_id = by_symbol.values().map(|it| (it.id.clone(), Arc::clone(it))).collect();
-        Self { by_id, by_symbol, ..Self::default() }
+        let by_instrument = by_symbol.values().filter_map(|it| Some((it.instrument?, Arc::clone(it)))).collect();
+        Self { by_id, by_symbol, by_instrument, ..Self::default() }
     }
 
     fn of(hub: &Hub) -> Self {
@@ -60,6 +64,7 @@ impl Products {
             let [base, quote] = product.definition.currencies();
             Some(Product {
                 id: product.definition.id.clone(),
+                instrument: Some(reference.instrument),
                 symbol: reference.stock,
                 scale: Scale::new(reference.price_decimals, reference.quantity_exponent)?,
                 base,
@@ -85,6 +90,14 @@ impl Products {
 
     pub fn of_symbol(&self, symbol: [u8; 8]) -> Option<&Arc<Product>> {
         self.by_symbol.get(&symbol)
+    }
+
+    /// The product that `earlier` has become, if `instrument` still exists and has another id or symbol now.
+    pub fn renamed(&self, earlier: &Product, instrument: Option<u32>) -> Option<&Arc<Product>> {
+        let product = self.by_instrument.get(&instrument?)?;
+        let has_changed = product.id != earlier.id || product.symbol != earlier.symbol;
+        // After possible data loss, another instrument can get the id of a lost one.
+        (has_changed && product.scale == earlier.scale).then_some(product)
     }
 
     pub fn all(&self) -> impl Iterator<Item = &Arc<Product>> {

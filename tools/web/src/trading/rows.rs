@@ -27,7 +27,8 @@ pub const SELF_TRADE_MODES: [(&str, u8); 4] = [
 /// OUCH's ClOrdID: a short `client_oid`, or the hash of a long one.
 pub type ClientId = [u8; 14];
 
-/// A product as it was when an order was entered. Each row stores it, because the venue may delete the product.
+/// A product as it was when an order was entered. Each row stores it, because the venue may delete the product. The
+/// instrument's id is not in the row, but in `store/listings.rs`.
 #[derive(Clone, Debug)]
 pub struct Listing(pub Arc<Product>);
 
@@ -199,7 +200,7 @@ impl<'de> Deserialize<'de> for Listing {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let (id, symbol, scale, base, quote) = Deserialize::deserialize(from)?;
         let scale = Scale::from_bytes(scale).ok_or_else(|| serde::de::Error::custom("unknown scale"))?;
-        Ok(Self(Arc::new(Product { id, symbol, scale, base, quote, fee_rates: None })))
+        Ok(Self(Arc::new(Product { id, instrument: None, symbol, scale, base, quote, fee_rates: None })))
     }
 }
 

@@ -12,6 +12,7 @@ use lockstep_wire::ouch::outbound::{
 };
 use lockstep_wire::ouch::{AppendageBuffer, OptionTag};
 use serde_json::{Value, json};
+use std::sync::Arc;
 
 /// The quantity of every order.
 pub const QUANTITY: u32 = 100_000;
@@ -52,7 +53,7 @@ pub fn convert(changes: &Value) -> Result<Entry, String> {
 
 pub struct Script {
     pub session: Session,
-    pub products: Products,
+    pub products: Arc<Products>,
     pub owner: Owner,
     /// All messages so far.
     pub stream: Vec<Vec<u8>>,
@@ -72,8 +73,9 @@ impl Script {
     }
 
     pub fn of_session(session_id: u32) -> Self {
-        let product = |base: &str| Product {
+        let product = |(base, instrument): (&str, u32)| Product {
             id: format!("{base}-USD"),
+            instrument: Some(instrument),
             symbol: format!("{base}-USD ").as_bytes().try_into().unwrap(),
             scale: scale(),
             base: base.into(),
@@ -82,7 +84,7 @@ impl Script {
         };
         let mut this = Self {
             session: Session::default(),
-            products: Products::new(["BTC", "ETH"].map(product)),
+            products: Arc::new(Products::new([("BTC", 1), ("ETH", 2)].map(product))),
             owner: Owner { session_id, user: *b"BOT1  " },
             stream: Vec::new(),
             is_away: false,
@@ -96,6 +98,17 @@ impl Script {
         this.log_in(0);
         this.restate_nothing(1);
         this
+    }
+
+    /// Changes the products, as the next reference data does.
+    pub fn redefine(&mut self, change: impl FnOnce(&mut Vec<Product>)) {
+        let mut all = Vec::from_iter(self.products.all().map(|product| Product::clone(product)));
+        all.sort_by_key(|product| product.instrument);
+        change(&mut all);
+        let mut products = Products::new(all);
+        products.revision = self.products.revision + 1;
+        self.products = Arc::new(products);
+        self.session.follow_products(&self.products);
     }
 
     /// The time of the next message.
@@ -116,6 +129,7 @@ impl Script {
     pub fn restart(&mut self, history: History) {
         let read = history.progress.position.map_or(0, |it| it.number as usize - 1);
         self.session = Session::default();
+        self.session.follow_products(&self.products);
         self.session.restart(history);
         for (index, message) in self.stream.iter().enumerate().skip(read) {
             self.session.handle_message(position(index), message, &self.products);

@@ -99,6 +99,7 @@ impl Service {
         let client = Principal { login, address };
         let name = [&login.user.padded()[..], login.password.as_bytes()].concat();
         let rate = self.config.requests_per_second_max;
+        let products = self.venue.products.current();
         let mut active_keys = self.active_keys();
         let active_keys = active_keys.as_mut().ok_or_else(errors::closed)?;
         if !active_keys.contains_key(&name) {
@@ -118,6 +119,7 @@ impl Service {
         }
         let active_key = &active_keys[&name];
         let mut state = active_key.lock();
+        state.session.follow_products(&products);
         state.client = client;
         state.last_request = Instant::now();
         if parts[0] == b"DELETE" {

@@ -103,6 +103,8 @@ pub struct Session {
     pub output: Vec<u8>,
     /// The gap that the last login has found, until it is reported.
     pub new_gap: Option<Gap>,
+    /// The products whose ids the orders in memory and the subscriptions have.
+    products: Arc<Products>,
     /// The open orders are restated each day. That keeps their terms in the days from which a history can be rebuilt.
     is_restatement_due: bool,
     /// By symbol: this connection's last trade, which the market data may not have yet.
@@ -128,7 +130,17 @@ impl Session {
     pub fn restart(&mut self, history: History) {
         assert!(self.phase != Phase::Ready, "a history is complete only after a login");
         self.history = history;
+        self.history.follow_renames(&self.products);
         self.subscribers.interrupt(MESSAGES_MISSING);
+    }
+
+    /// Takes the present products. Call it before anything that uses a product's id.
+    pub fn follow_products(&mut self, products: &Arc<Products>) {
+        if products.revision > self.products.revision {
+            self.history.follow_renames(products);
+            self.subscribers.end_renamed(&self.products, products);
+            self.products = Arc::clone(products);
+        }
     }
 
     /// Continues after messages that cannot be read, and ends the subscriptions that would miss them.

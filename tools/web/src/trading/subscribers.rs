@@ -4,6 +4,7 @@
 
 use super::history::{Change, History};
 use super::keys::KeyKind;
+use super::products::Products;
 use super::rows::Order;
 use crate::definition::Time;
 use crate::limits::Now;
@@ -128,6 +129,22 @@ impl Subscribers {
     pub fn interrupt(&mut self, reason: &str) {
         for subscriber in self.list.extract_if(.., |it| !it.products.is_empty()) {
             fail(&subscriber.socket, &self.memory, "Subscription ended", reason);
+        }
+    }
+
+    /// Ends the subscriptions to products that have another id now. A client would not know that id in a message.
+    pub fn end_renamed(&mut self, earlier: &Products, products: &Products) {
+        for subscriber in std::mem::take(&mut self.list) {
+            let mut ids = subscriber.products.iter().chain(subscriber.requested.iter().flatten());
+            let reason = ids.find_map(|id| {
+                let product = earlier.find(id)?;
+                let renamed = products.renamed(product, product.instrument).filter(|it| it.id != *id)?;
+                Some(format!("{id} is now {}: fetch the products, and subscribe again", renamed.id))
+            });
+            match reason {
+                Some(reason) => fail(&subscriber.socket, &self.memory, "Subscription ended", &reason),
+                None => self.list.push(subscriber),
+            }
         }
     }
 

@@ -251,8 +251,11 @@ impl History {
             order.price = if stated.price.is_market() { None } else { Some(stated.price.0) };
             self.changed.insert(id);
         }
-        if order.product.is_none() {
-            order.product = products.of_symbol(order.symbol).cloned().map(Listing);
+        // The symbol of a live order cannot change, so it also identifies a product whose instrument is not known.
+        if let Some(product) = products.of_symbol(order.symbol)
+            && order.product.as_ref().is_none_or(|it| it.instrument.is_none() && it.scale == product.scale)
+        {
+            order.product = Some(Listing(Arc::clone(product)));
             self.changed.insert(id);
         }
         let lacks_fills = order.is_restated && order.filled != executed;

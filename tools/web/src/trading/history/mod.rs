@@ -11,7 +11,8 @@ mod progress;
 pub use messages::is_start_of_day;
 pub use progress::{DAY_NS, Gap, Owner, Progress, Resumption, StreamPosition, utc_midnight};
 
-use super::rows::{ClientId, Fill, Order, Status, UserRef};
+use super::products::Products;
+use super::rows::{ClientId, Fill, Listing, Order, Status, UserRef};
 use lockstep_record::Quantity;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
@@ -204,6 +205,27 @@ impl History {
         }
         live.is_canceling = true;
         live.order.user_ref
+    }
+
+    /// Gives the orders in memory the present names of their products.
+    pub fn follow_renames(&mut self, products: &Products) {
+        let renamed = |order: &Order| {
+            let earlier = order.product.as_ref()?;
+            products.renamed(earlier, earlier.instrument).cloned().map(Listing)
+        };
+        for live in self.live.values_mut() {
+            if let Some(listing) = renamed(&live.order) {
+                live.order.product = Some(listing);
+                self.changed.insert(live.order.id);
+            }
+        }
+        for watch in &mut self.recent {
+            if let Some(order) = watch.ended()
+                && let Some(listing) = renamed(order)
+            {
+                watch.end = Arc::new(OnceLock::from(Box::new(Order { product: Some(listing), ..order.clone() })));
+            }
+        }
     }
 
     /// Continues after messages that cannot be read. The next restatement decides whether they leave a gap.

@@ -94,7 +94,8 @@ async fn continued(list: List, page: &Page, operation: &Operation) -> Result<Pag
 async fn open_orders(page: &Page, operation: &Operation) -> Result<Option<Vec<Order>>, Failure> {
     let orders = operation.read(|session| {
         let live = session.history.live_orders().map(Ok::<_, Infallible>);
-        let Ok(orders) = page.take(live, |_: &Order| true);
+        let all = |_: &Order| true;
+        let Ok(orders) = if page.is_ascending() { page.take(live, all) } else { page.take(live.rev(), all) };
         Ok(Vec::from_iter(orders.into_iter().cloned()))
     });
     let orders = orders.await?;

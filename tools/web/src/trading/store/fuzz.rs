@@ -14,6 +14,7 @@ use crate::trading::rows::{Fill, Order};
 use lockstep_record::{PARTITION_SHIFT, Scale};
 use redb::backends::InMemoryBackend;
 use redb::{Database, Error, Key, ReadableTable, TableDefinition, WriteTransaction};
+use std::sync::Arc;
 
 const OWNER: Owner = Owner { session_id: 1, user: *b"BOT1  " };
 const POSITION: StreamPosition = StreamPosition { session_name: *b"  20260102", number: 1 };
@@ -37,7 +38,7 @@ pub struct FuzzStream {
 #[derive(Debug)]
 pub struct FuzzHistory {
     database: Database,
-    products: Products,
+    products: Arc<Products>,
     stream: FuzzStream,
 }
 
@@ -45,7 +46,7 @@ impl FuzzHistory {
     pub fn new(stream: FuzzStream) -> Self {
         let database = Database::builder().create_with_backend(InMemoryBackend::new()).expect("it is in memory");
         let product = Product::former(*b"BTC-USD ", Scale::new(2, -5).expect("a valid scale"));
-        let this = Self { database, products: Products::new([product]), stream };
+        let this = Self { database, products: Arc::new(Products::new([product])), stream };
         this.store().expect("it is in memory");
         this
     }
@@ -105,7 +106,7 @@ impl FuzzHistory {
         if let Some(bytes) = tables.cuts.get(OWNER.session_id)? {
             decode::<Cuts>(bytes.value())?.continued(List::Fills(None), EVERYTHING);
         }
-        let reader = Reader::new(tables, OWNER.session_id, 0, 0)?;
+        let reader = Reader::new(tables, OWNER.session_id, Arc::clone(&self.products), 0, 0)?;
         // A page that reaches into a gap has no rows to print, so the third one ends before the skip.
         let pages = [0..=u64::MAX, 1..=u64::MAX - 1, 0..=1 << 50].map(|times_ns| Page { times_ns, ..EVERYTHING });
         for page in pages.into_iter().chain([Page { after: Some(u64::MAX), before: Some(0), limit: 1, ..EVERYTHING }]) {
@@ -118,6 +119,7 @@ impl FuzzHistory {
     }
 
     fn restart(&self, tables: &mut Tables<'_>) -> Result<(), Error> {
+        tables.identify_listings(OWNER.session_id, &self.products)?;
         let history = tables.load(OWNER)?;
         self.resume(history, tables)
     }

@@ -6,6 +6,7 @@
 //! queries     pages, single orders, and the gaps that they reach into; `paging` continues a page by time
 //! retention   expiry and the size limit
 //! tables      batches, checkpoints and rolling back; `rows` is one table with its index
+//! listings    the instrument of each product id in the rows, which follow its renames
 //! stored      encodes the values, and checks their ranges
 //! file        a checksum for each page
 //! ```
@@ -15,6 +16,7 @@
 
 mod file;
 mod fuzz;
+mod listings;
 mod paging;
 mod queries;
 mod retention;
@@ -33,6 +35,7 @@ pub use worker::{Settings, open_lock_file};
 
 use super::history::{Batch, Gap, History, Owner, Progress};
 use super::metrics::HistoryMetrics;
+use super::products::Products;
 use crate::limits::Now;
 use redb::ReadableTable;
 use std::io;
@@ -110,13 +113,17 @@ impl Store {
     }
 
     /// Takes a session's lease, and reads its history. `None` if the database is not available.
-    pub async fn attach(&self, owner: Owner) -> Option<(Lease, History)> {
+    pub async fn attach(&self, owner: Owner, products: Arc<Products>) -> Option<(Lease, History)> {
         if self.is_stalled() {
             return None;
         }
         let lease = Lease { store: self.clone(), owner, is_valid: Arc::new(AtomicBool::new(true)) };
         self.submit(Command::Attach(owner.session_id, Arc::clone(&lease.is_valid)));
-        let history = lease.call(move |tables| tables.load(owner)).await?;
+        let load = move |tables: &mut Tables<'_>| {
+            tables.identify_listings(owner.session_id, &products)?;
+            tables.load(owner)
+        };
+        let history = lease.call(load).await?;
         Some((lease, history))
     }
 
@@ -173,6 +180,7 @@ impl Lease {
     pub fn query<T: Send + 'static>(
         &self,
         permit: OwnedSemaphorePermit,
+        products: Arc<Products>,
         query: impl FnOnce(&Reader<'_, '_>) -> Result<T, QueryError> + Send + 'static,
     ) -> oneshot::Receiver<Result<T, Gap>> {
         let session = self.owner.session_id;
@@ -180,7 +188,7 @@ impl Lease {
         let horizon_ns = self.store.shared.settings.horizon_ns(now_ns);
         self.submit(move |tables| {
             let _permit = permit;
-            let reader = Reader::new(tables, session, now_ns, horizon_ns)?;
+            let reader = Reader::new(tables, session, products, now_ns, horizon_ns)?;
             match query(&reader) {
                 Ok(result) => Ok(Ok(result)),
                 Err(QueryError::Gap(gap)) => Ok(Err(gap)),

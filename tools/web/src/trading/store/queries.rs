@@ -3,13 +3,16 @@
 //! **Invariant:** a result is complete. If a row that the history lacks could belong to it, the query fails with that
 //! gap. Rows that have expired are not lacking.
 
-use super::rows::{ALL, Label, Row, Rows};
+use super::rows::{ALL, Label, Merged, Row, Rows};
 use super::tables::{Tables, Usage};
 use crate::trading::history::{DAY_NS, Gap, Progress};
+use crate::trading::products::Products;
 use crate::trading::rows::{ClientId, Fill, Order};
 use redb::Error;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 #[derive(Debug)]
 pub enum QueryError {
@@ -47,6 +50,7 @@ pub enum Statuses {
 pub struct Reader<'a, 't> {
     tables: &'a Tables<'t>,
     session: u32,
+    products: Arc<Products>,
     progress: Progress,
     usage: Usage,
     now_ns: u64,
@@ -55,18 +59,16 @@ pub struct Reader<'a, 't> {
 }
 
 impl Page {
-    /// Takes the page from `rows`, which are oldest first. Both fills of a self-trade stay together, because they have
-    /// one cursor.
+    /// Takes the page from `rows`, which are oldest first if [`Self::is_ascending`], and else newest first. Both fills of
+    /// a self-trade stay together, because they have one cursor.
     pub fn take<R: Row, T: std::borrow::Borrow<R>, E>(
         &self,
-        mut rows: impl DoubleEndedIterator<Item = Result<T, E>>,
+        rows: impl Iterator<Item = Result<T, E>>,
         select: impl Fn(&R) -> bool,
     ) -> Result<Vec<T>, E> {
         assert!(self.limit > 0);
         let mut page: Vec<T> = Vec::new();
-        let is_ascending = self.before.is_some();
-        let mut next_row = || if is_ascending { rows.next() } else { rows.next_back() };
-        while let Some(item) = next_row() {
+        for item in rows {
             let item = item?;
             let row = item.borrow();
             if page.len() >= self.limit && page[page.len() - 1].borrow().cursor() != row.cursor() {
@@ -76,10 +78,14 @@ impl Page {
                 page.push(item);
             }
         }
-        if is_ascending {
+        if self.is_ascending() {
             page.reverse();
         }
         Ok(page)
+    }
+
+    pub fn is_ascending(&self) -> bool {
+        self.before.is_some()
     }
 
     fn includes(&self, row: &impl Row) -> bool {
@@ -88,18 +94,20 @@ impl Page {
             && self.times_ns.contains(&row.time_ns())
             && (self.product_id.is_none() || self.product_id.as_deref() == row.product_id())
     }
-
-    fn label(&self) -> Option<Label> {
-        self.product_id.as_deref().map(Label::product)
-    }
 }
 
 impl<'a, 't> Reader<'a, 't> {
-    pub fn new(tables: &'a Tables<'t>, session: u32, now_ns: u64, horizon_ns: u64) -> Result<Self, Error> {
+    pub fn new(
+        tables: &'a Tables<'t>,
+        session: u32,
+        products: Arc<Products>,
+        now_ns: u64,
+        horizon_ns: u64,
+    ) -> Result<Self, Error> {
         tables.orders.read_count.set(0);
         tables.fills.read_count.set(0);
         let progress = tables.progress_of(session)?.unwrap_or_default();
-        Ok(Self { tables, session, progress, usage: tables.usage_of(session), now_ns, horizon_ns })
+        Ok(Self { tables, session, products, progress, usage: tables.usage_of(session), now_ns, horizon_ns })
     }
 
     /// The number of rows that the query has read so far, whether they were returned or not.
@@ -136,7 +144,7 @@ impl<'a, 't> Reader<'a, 't> {
 
     /// One page of the orders with these statuses, newest first.
     pub fn orders(&self, page: &Page, statuses: Statuses) -> Result<Vec<Order>, QueryError> {
-        let label = if statuses == Statuses::Open { Some(Label::LIVE) } else { page.label() };
+        let label = if statuses == Statuses::Open { Some(Label::LIVE) } else { None };
         let select = |order: &Order| statuses != Statuses::Done || order.is_done();
         let (orders, times_ns) = self.page(&self.tables.orders, label, page, select)?;
         // The venue restates the open orders at each login, so no gap hides one.
@@ -148,11 +156,7 @@ impl<'a, 't> Reader<'a, 't> {
 
     /// One page of the key's fills, or of one order's, newest first.
     pub fn fills(&self, page: &Page, order_id: Option<u64>) -> Result<Vec<Fill>, QueryError> {
-        let label = match order_id {
-            Some(id) => Some(Label::order(id)),
-            None => page.label(),
-        };
-        let (fills, times_ns) = self.page(&self.tables.fills, label, page, |_| true)?;
+        let (fills, times_ns) = self.page(&self.tables.fills, order_id.map(Label::order), page, |_| true)?;
         match order_id {
             Some(id) => self.check_fills_of_order(id, &times_ns)?,
             None => self.check(&self.progress.gaps, self.usage.evicted_ns, &times_ns)?,
@@ -178,10 +182,10 @@ impl<'a, 't> Reader<'a, 't> {
         }
     }
 
-    /// Whether the key has a row of this product, which may have been deleted since.
+    /// Whether the key has a row of this product, which has been deleted. The former id of a renamed one has no rows.
     pub fn has_product(&self, id: &str) -> Result<bool, QueryError> {
-        let first = self.tables.orders.scan(self.session, Some(Label::product(id)), ALL)?.next();
-        Ok(first.transpose()?.is_some())
+        let oldest = self.tables.orders.scan(self.session, Some(Label::product(id)), ALL)?.next().transpose()?;
+        Ok(oldest.is_some_and(|order| self.renamed(order).product_id() == Some(id)))
     }
 
     /// Returns the rows of a page, and the period in which a missing row would have been on it. The caller must check
@@ -209,7 +213,9 @@ impl<'a, 't> Reader<'a, 't> {
             first = first.max(key);
             from_ns = from_ns.max(rows.time_at_least(self.session, key)?);
         }
-        let found: Vec<R> = page.take(rows.scan(self.session, label, first..=last)?, select)?;
+        let scans = self.labels(label, page).into_iter().map(|label| rows.scan(self.session, label, first..=last));
+        let merged = Merged::new(scans.collect::<Result<_, _>>()?, page.is_ascending())?;
+        let found: Vec<R> = page.take(merged.map(|row| row.map(|(_, row)| self.renamed(row))), select)?;
         // A row beyond the end of a full page would not have been on it.
         if found.len() >= page.limit {
             if page.before.is_some() {
@@ -219,6 +225,24 @@ impl<'a, 't> Reader<'a, 't> {
             }
         }
         Ok((found, from_ns..=to_ns))
+    }
+
+    /// The labels of all rows that can be on a page: `label` if there is one, and else those of the page's product.
+    fn labels(&self, label: Option<Label>, page: &Page) -> BTreeSet<Option<Label>> {
+        match (label, &page.product_id) {
+            (None, Some(id)) => {
+                let ids = self.tables.listings.stored_ids(id, &self.products);
+                ids.into_iter().map(|id| Some(Label::product(id))).collect()
+            }
+            _ => BTreeSet::from([label]),
+        }
+    }
+
+    fn renamed<R: Row>(&self, mut row: R) -> R {
+        if let Some(listing) = row.listing_mut() {
+            self.tables.listings.rename(listing, &self.products);
+        }
+        row
     }
 
     /// When an order with this id would have been entered. Ids rise with time.
@@ -252,6 +276,6 @@ impl<'a, 't> Reader<'a, 't> {
                 }
             }
         }
-        Ok(order)
+        Ok(self.renamed(order))
     }
 }

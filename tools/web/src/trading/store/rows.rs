@@ -2,11 +2,12 @@
 //! another key's rows.
 
 use super::stored::{Stored, decode, encode};
-use crate::trading::rows::{Fill, Order, Status};
+use crate::trading::rows::{Fill, Listing, Order, Status};
 use redb::{Error, ReadableTable, Table, TableDefinition, WriteTransaction};
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::ops::RangeInclusive;
 
@@ -16,16 +17,17 @@ const ROW_OVERHEAD_BYTES: u64 = 16;
 const ENTRY_BYTES: u64 = 21;
 
 /// A property by which rows are indexed: its kind, and its value or the hash of that.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Label(u8, u64);
 
 impl Label {
+    const PRODUCT: u8 = 2;
     pub const LIVE: Self = Self(0, 0);
     /// An order that has ended without a fill.
     pub const UNFILLED: Self = Self(1, 0);
 
     pub fn product(id: &str) -> Self {
-        Self(2, crc32c::crc32c(id.as_bytes()).into())
+        Self(Self::PRODUCT, crc32c::crc32c(id.as_bytes()).into())
     }
 
     /// Clients choose their ClOrdIDs, so collisions must be hard to find.
@@ -49,6 +51,7 @@ pub trait Row: Stored {
     /// Whether `time_ns` is exact. Among such rows, the time never falls as the key rises.
     fn has_exact_time(&self) -> bool;
     fn product_id(&self) -> Option<&str>;
+    fn listing_mut(&mut self) -> Option<&mut Listing>;
     fn labels(&self) -> [Option<Label>; 3];
 
     fn cursor(&self) -> u64 {
@@ -74,6 +77,10 @@ impl Row for Order {
 
     fn product_id(&self) -> Option<&str> {
         Order::product_id(self)
+    }
+
+    fn listing_mut(&mut self) -> Option<&mut Listing> {
+        self.product.as_mut()
     }
 
     fn labels(&self) -> [Option<Label>; 3] {
@@ -105,6 +112,10 @@ impl Row for Fill {
 
     fn product_id(&self) -> Option<&str> {
         Some(&self.product.id)
+    }
+
+    fn listing_mut(&mut self) -> Option<&mut Listing> {
+        Some(&mut self.product)
     }
 
     fn labels(&self) -> [Option<Label>; 3] {
@@ -218,6 +229,23 @@ impl<'t, R: Row> Rows<'t, R> {
         })))
     }
 
+    /// The products of the oldest and the newest row with each product id.
+    pub fn listings(&self, session: u32) -> Result<Vec<Listing>, Error> {
+        let mut listings = Vec::new();
+        let mut from = Some(0);
+        while let Some(value) = from {
+            let later = (session, Label::PRODUCT, value, 0)..=(session, Label::PRODUCT, u64::MAX, u64::MAX);
+            let Some(entry) = self.index.range(later)?.next() else { break };
+            let (_, kind, value, _) = entry?.0.value();
+            let mut rows = self.scan(session, Some(Label(kind, value)), ALL)?;
+            for row in [rows.next(), rows.next_back()].into_iter().flatten() {
+                listings.extend(row?.listing_mut().cloned());
+            }
+            from = value.checked_add(1);
+        }
+        Ok(listings)
+    }
+
     /// The latest time that a row with this key could have.
     pub fn time_at_most(&self, session: u32, key: u64) -> Result<u64, Error> {
         match first_exact(self.scan(session, None, key..=u64::MAX)?)? {
@@ -261,6 +289,41 @@ impl<'t, R: Row> Rows<'t, R> {
             return Err(Error::Corrupted(format!("row {key} states the key {}", row.key())));
         }
         Ok(row)
+    }
+}
+
+/// The rows of several scans in the order of their keys, each with the index of its scan.
+pub struct Merged<'a, R> {
+    scans: Vec<Scan<'a, R>>,
+    /// The next row of each scan that has one, by its key and the scan's index.
+    heads: BTreeMap<(u64, usize), R>,
+    is_ascending: bool,
+}
+
+impl<'a, R: Row> Merged<'a, R> {
+    pub fn new(scans: Vec<Scan<'a, R>>, is_ascending: bool) -> Result<Self, Error> {
+        let mut this = Self { scans, heads: BTreeMap::new(), is_ascending };
+        for index in 0..this.scans.len() {
+            this.advance(index)?;
+        }
+        Ok(this)
+    }
+
+    fn advance(&mut self, index: usize) -> Result<(), Error> {
+        let scan = &mut self.scans[index];
+        if let Some(row) = if self.is_ascending { scan.next() } else { scan.next_back() }.transpose()? {
+            self.heads.insert((row.key(), index), row);
+        }
+        Ok(())
+    }
+}
+
+impl<R: Row> Iterator for Merged<'_, R> {
+    type Item = Result<(usize, R), Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let ((_, index), row) = if self.is_ascending { self.heads.pop_first() } else { self.heads.pop_last() }?;
+        Some(self.advance(index).map(|()| (index, row)))
     }
 }
 

@@ -1,12 +1,15 @@
 //! The tables of one transaction, and the writes that follow a key's stream.
 
+use super::listings::Listings;
 use super::rows::{ALL, Label, Row, Rows, Size};
 use super::stored::{Stored, decode, encode};
 use crate::trading::history::{Batch, CLIENT_IDS_MAX, Checkpoint, History, Owner, Progress, Write};
+use crate::trading::products::Products;
 use crate::trading::rows::{Fill, Order};
 use redb::{Error, ReadableTable, Table, TableDefinition, WriteTransaction};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// Far more than one key's rows take on any disk.
 const SIZE_BYTES_MAX: u64 = 1 << 48;
@@ -50,6 +53,9 @@ impl Stored for Broken {
 pub struct Tables<'t> {
     pub(super) orders: Rows<'t, Order>,
     pub(super) fills: Rows<'t, Fill>,
+    pub(super) listings: Listings<'t>,
+    /// The sessions for which [`Self::identify_listings`] has run since the file was opened.
+    pub(super) identified: BTreeSet<u32>,
     /// [`Broken`] by order id and the fill's key.
     pub(super) broken: Table<'t, (u32, u64, u64), &'static [u8]>,
     /// [`Checkpoint`] by whether it ends a day, and its `message_count`.
@@ -87,6 +93,8 @@ impl<'t> Tables<'t> {
         Ok(Self {
             orders: Rows::open(transaction)?,
             fills: Rows::open(transaction)?,
+            listings: Listings::open(transaction)?,
+            identified: BTreeSet::new(),
             broken: transaction.open_table(TableDefinition::new("broken"))?,
             checkpoints: transaction.open_table(TableDefinition::new("checkpoints"))?,
             progress: transaction.open_table(TableDefinition::new("progress"))?,
@@ -105,8 +113,16 @@ impl<'t> Tables<'t> {
         let size = &mut usage.size;
         for write in &batch.writes {
             match write {
-                Write::Order(order) => self.orders.put(session, order, size)?,
-                Write::Fill(fill) => self.fills.put(session, fill, size)?,
+                Write::Order(order) => {
+                    if let Some(listing) = &order.product {
+                        self.listings.record(listing, listing.instrument)?;
+                    }
+                    self.orders.put(session, order, size)?;
+                }
+                Write::Fill(fill) => {
+                    self.listings.record(&fill.product, fill.product.instrument)?;
+                    self.fills.put(session, fill, size)?;
+                }
                 Write::BrokenTrade { trade_id, message_count } => {
                     self.break_trade(session, *trade_id, *message_count, size)?
                 }
@@ -120,6 +136,17 @@ impl<'t> Tables<'t> {
         self.set_usage(session, usage)
     }
 
+    /// Finds the instruments of the key's rows that release 0.4.0 has written, before or after a rollback.
+    pub fn identify_listings(&mut self, session: u32, products: &Products) -> Result<(), Error> {
+        if self.identified.insert(session) {
+            for listing in [self.orders.listings(session)?, self.fills.listings(session)?].concat() {
+                self.listings.infer(&listing, products)?;
+            }
+            self.change_count += 1;
+        }
+        Ok(())
+    }
+
     /// Reads what a key keeps in memory. The rows of an earlier owner of its session id are removed.
     pub fn load(&mut self, owner: Owner) -> Result<History, Error> {
         let session = owner.session_id;
@@ -127,7 +154,10 @@ impl<'t> Tables<'t> {
         if owner != progress.owner {
             return self.roll_back(owner, 0);
         }
-        let live = self.orders.scan(session, Some(Label::LIVE), ALL)?.collect::<Result<_, _>>()?;
+        let mut live: Vec<Order> = self.orders.scan(session, Some(Label::LIVE), ALL)?.collect::<Result<_, _>>()?;
+        for listing in live.iter_mut().filter_map(|order| order.product.as_mut()) {
+            Arc::make_mut(&mut listing.0).instrument = self.listings.instrument(listing);
+        }
         let mut client_ids = Vec::new();
         for order in self.orders.scan(session, None, ALL)?.rev().take(CLIENT_IDS_MAX) {
             let order = order?;

@@ -7,7 +7,7 @@ use crate::trading::history::DAY_NS;
 use crate::trading::metrics::HistoryMetrics;
 use redb::{Database, Error};
 use std::cell::OnceCell;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fs::{File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
@@ -200,14 +200,17 @@ impl Worker {
     /// Opens the database, and runs one transaction after another. Returns `Ok` after the commit that follows a stop.
     fn serve(&mut self, path: &Path) -> Result<(), Error> {
         let database = open_database(path, VERIFIED_BYTES_MAX)?;
+        let mut identified = BTreeSet::new();
         loop {
             let mut transaction = database.begin_write()?;
             // Without redb's quick repair, the start after a crash would read the whole file.
             transaction.set_quick_repair(true);
             let mut tables = Tables::open(&transaction)?;
+            tables.identified = identified;
             // The first transaction only shows that the file can be written.
             let is_open = self.shared.is_open.load(Ordering::Relaxed);
             let next = if is_open { self.run_commands(&mut tables)? } else { Next::Continue };
+            identified = std::mem::take(&mut tables.identified);
             drop(tables);
             transaction.commit()?;
             self.shared.is_open.store(true, Ordering::Relaxed);

@@ -13,6 +13,7 @@ use crate::trading::store::{
 use redb::{StorageBackend, TableDefinition};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tempfile::TempDir;
@@ -33,7 +34,7 @@ fn start(path: &Path, metrics: &HistoryMetrics) -> Store {
 /// Also returns the number of messages that the database had.
 async fn attach(store: &Store, script: &mut Script) -> (Lease, u64) {
     for _ in 0..6_000 {
-        if let Some((lease, history)) = store.attach(script.owner).await {
+        if let Some((lease, history)) = store.attach(script.owner, Arc::default()).await {
             let stored = history.progress.message_count;
             script.restart(history);
             return (lease, stored);
@@ -48,7 +49,11 @@ async fn count_fills(lease: &Lease, script: &mut Script) -> Option<usize> {
     if let Some(batch) = script.session.history.take_batch() {
         lease.write(batch);
     }
-    lease.query(lease.store.query_permit().await, |reader| Ok(reader.fills(&EVERYTHING, None)?.len())).await.ok()?.ok()
+    lease
+        .query(lease.store.query_permit().await, Arc::default(), |reader| Ok(reader.fills(&EVERYTHING, None)?.len()))
+        .await
+        .ok()?
+        .ok()
 }
 
 #[test]
@@ -71,7 +76,7 @@ fn damage_in_any_page_is_reported_or_changes_no_answer() {
         let database = open_database(&path, 0)?;
         let transaction = database.begin_write().map_err(redb::Error::from)?;
         let tables = Tables::open(&transaction)?;
-        let reader = Reader::new(&tables, 1, 0, 0)?;
+        let reader = Reader::new(&tables, 1, Arc::default(), 0, 0)?;
         Ok(format!("{:?}", (reader.orders(&EVERYTHING, Statuses::All)?, reader.fills(&EVERYTHING, None)?)))
     };
     let expected = read().unwrap();
@@ -143,7 +148,8 @@ fn a_mix_of_two_versions_is_reported_or_is_one_of_them() {
                 Ok(database) => {
                     let transaction = database.begin_write().unwrap();
                     let tables = Tables::open(&transaction).unwrap();
-                    let fills = Reader::new(&tables, 1, 0, 0).unwrap().fills(&EVERYTHING, None).unwrap();
+                    let fills =
+                        Reader::new(&tables, 1, Arc::default(), 0, 0).unwrap().fills(&EVERYTHING, None).unwrap();
                     assert!([40, 80].contains(&fills.len()), "offset {at}");
                 }
                 Err(error) if is_damage(&error) => reported += 1,
@@ -227,7 +233,7 @@ async fn a_disk_that_hangs_blocks_no_write_and_the_stream_supplies_the_dropped_r
     trade(&mut script, 1);
     lease.write(script.session.history.take_batch().unwrap());
     assert!(!lease.is_valid());
-    assert!(store.attach(script.owner).await.is_none());
+    assert!(store.attach(script.owner, Arc::default()).await.is_none());
     drop(release);
     trade(&mut script, 2);
     assert_eq!(count_fills(&lease, &mut script).await, None);

@@ -1,7 +1,6 @@
 //! A query fails if and only if it reaches into a gap.
 
 use super::{EVERYTHING, gap_of, reader, save, trade, with_tables};
-use crate::trading::products::Products;
 use crate::trading::rows::Order;
 use crate::trading::script::{QUANTITY, Script, terms};
 use crate::trading::store::{Page, Reader, Statuses};
@@ -99,7 +98,7 @@ fn a_query_on_either_side_of_a_gap_succeeds() {
         assert_eq!(gap_of(history.named_order(&wire_client_id("3"))), Some(gap));
         script.roll();
         assert!(reader(&mut script, tables).named_order(&wire_client_id("3")).unwrap().is_none());
-        let after_expiry = Reader::new(tables, 1, script.now_ns(), gap.to_ns + 1).unwrap();
+        let after_expiry = Reader::new(tables, 1, script.products.clone(), script.now_ns(), gap.to_ns + 1).unwrap();
         assert_eq!(gap_of(after_expiry.fills(&EVERYTHING, None)), None);
     });
 }
@@ -189,7 +188,7 @@ fn rows_that_cannot_be_compared_after_a_fork_are_neither_asserted_nor_executed_a
 fn a_fill_of_a_deleted_instrument_is_listed_if_its_scale_is_known_and_else_a_gap() {
     with_tables(|tables| {
         let mut script = Script::new();
-        script.products = Products::default();
+        script.redefine(Vec::clear);
         trade(&mut script, 1);
         script.receive(|bytes| terms().encode(AppendageBuffer::new().appendage(), bytes));
         trade(&mut script, 2);

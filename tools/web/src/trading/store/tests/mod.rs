@@ -3,6 +3,7 @@
 mod files;
 mod gaps;
 mod model;
+mod renames;
 
 use super::tables::Tables;
 use super::{Page, QueryError, Reader};
@@ -10,6 +11,7 @@ use crate::trading::history::Gap;
 use crate::trading::script::{QUANTITY, Script};
 use redb::Database;
 use redb::backends::InMemoryBackend;
+use std::sync::Arc;
 
 const EVERYTHING: Page =
     Page { product_id: None, times_ns: 0..=u64::MAX, after: None, before: None, limit: usize::MAX };
@@ -27,7 +29,7 @@ fn save(script: &mut Script, tables: &mut Tables<'_>) {
 
 fn reader<'a, 't>(script: &mut Script, tables: &'a mut Tables<'t>) -> Reader<'a, 't> {
     save(script, tables);
-    Reader::new(tables, script.owner.session_id, script.now_ns(), 0).unwrap()
+    Reader::new(tables, script.owner.session_id, Arc::clone(&script.products), script.now_ns(), 0).unwrap()
 }
 
 fn gap_of<T>(result: Result<T, QueryError>) -> Option<Gap> {

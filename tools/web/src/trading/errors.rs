@@ -46,8 +46,8 @@ pub fn unknown_outcome() -> Failure {
     Failure(StatusCode::GATEWAY_TIMEOUT, message.to_owned())
 }
 
-/// ccxt takes this status neither for a missing order, nor for a network error that a bot would retry for ever.
-pub fn history_gap(gap: Gap) -> Failure {
+/// `from TIME to TIME`.
+pub fn gap_period(gap: Gap) -> String {
     const MILLISECOND_NS: u64 = 1_000_000;
     let text = |time_ns| serde_json::json!(Time(time_ns)).as_str().unwrap_or_default().to_owned();
     // Both are the next milliseconds outside the gap, so that they can be used as they are.
@@ -56,9 +56,15 @@ pub fn history_gap(gap: Gap) -> Failure {
         None => "the first order".to_owned(),
     };
     let to = text((gap.to_ns / MILLISECOND_NS + 1) * MILLISECOND_NS);
+    format!("from {from} to {to}")
+}
+
+/// ccxt takes this status neither for a missing order, nor for a network error that a bot would retry for ever.
+pub fn history_gap(gap: Gap) -> Failure {
     let message = format!(
-        "history gap from {from} to {to}: orders and fills of that period may be missing. Exclude it with start_date or \
-         end_date, and ask the operator for its export"
+        "history gap {}: orders and fills of that period may be missing. Exclude it with start_date or end_date, and ask \
+         the operator for its export",
+        gap_period(gap)
     );
     Failure(StatusCode::UNPROCESSABLE_ENTITY, message)
 }

@@ -4,6 +4,7 @@ use super::signed::Signed;
 use crate::request::echo;
 use crate::rest::{Failure, Json, bad_request, parse_time_ns};
 use crate::trading::errors;
+use crate::trading::history::Gap;
 use crate::trading::keys::KeyKind;
 use crate::trading::operations::Operation;
 use crate::trading::rows::{Fill, Order};
@@ -35,6 +36,8 @@ struct Listed {
     body: Json,
     /// `None` if the page is empty.
     ends: Option<PageEnds>,
+    /// The gap at which the page ends early.
+    cut_by: Option<Gap>,
 }
 
 struct PageEnds {
@@ -48,7 +51,7 @@ pub async fn orders(parameters: Parameters, Signed { operation, .. }: Signed) ->
     check_product(&mut filter.page, &operation).await?;
     let Some(statuses) = filter.statuses else {
         operation.read(|_| Ok(())).await?;
-        return Ok(Listed::orders(&[])?.body.into_response());
+        return Ok(Listed::orders(&[], None)?.body.into_response());
     };
     // Clients that do not page expect all open orders.
     if !filter.has_limit && statuses != Statuses::Done {
@@ -58,8 +61,13 @@ pub async fn orders(parameters: Parameters, Signed { operation, .. }: Signed) ->
     let page = continued(list, &filter.page, &operation).await?;
     let from_memory = if statuses == Statuses::Open { open_orders(&page, &operation).await? } else { None };
     let listed = match from_memory {
-        Some(orders) => Listed::orders(&orders)?,
-        None => operation.query_history(move |reader| Ok(Listed::orders(&reader.orders(&page, statuses)?))).await??,
+        Some(orders) => Listed::orders(&orders, None)?,
+        None => {
+            let query = move |reader: &Reader<'_, '_>| {
+                Ok(Listed::orders(&reader.orders(&page, statuses)?, reader.cut_by.get()))
+            };
+            operation.query_history(query).await??
+        }
     };
     Ok(listed.respond(list, filter.page, &operation))
 }
@@ -79,7 +87,8 @@ pub async fn fills(parameters: Parameters, Signed { operation, .. }: Signed) -> 
     }
     let list = List::Fills(order_id);
     let page = continued(list, &filter.page, &operation).await?;
-    let query = move |reader: &Reader<'_, '_>| Ok(Listed::fills(&reader.fills(&page, order_id)?, offset));
+    let query =
+        move |reader: &Reader<'_, '_>| Ok(Listed::fills(&reader.fills(&page, order_id)?, reader.cut_by.get(), offset));
     let listed = operation.query_history(query).await?;
     Ok(listed.respond(list, filter.page, &operation))
 }
@@ -184,29 +193,34 @@ fn parse_period(text: &str) -> Option<RangeInclusive<u64>> {
 }
 
 impl Listed {
-    fn orders(orders: &[Order]) -> Result<Self, Failure> {
+    fn orders(orders: &[Order], cut_by: Option<Gap>) -> Result<Self, Failure> {
         let rows = orders.iter().map(|order| order.json().ok_or_else(|| errors::order_in_gap(order)));
-        Ok(Self::new(Json::of(&rows.collect::<Result<Vec<_>, _>>()?), orders))
+        Ok(Self::new(Json::of(&rows.collect::<Result<Vec<_>, _>>()?), orders, cut_by))
     }
 
-    fn fills(fills: &[Fill], trade_id_offset: u64) -> Self {
-        Self::new(Json::of(&Vec::from_iter(fills.iter().map(|fill| fill.json(trade_id_offset)))), fills)
+    fn fills(fills: &[Fill], cut_by: Option<Gap>, trade_id_offset: u64) -> Self {
+        Self::new(Json::of(&Vec::from_iter(fills.iter().map(|fill| fill.json(trade_id_offset)))), fills, cut_by)
     }
 
-    fn new(body: Json, rows: &[impl Row]) -> Self {
-        let (Some(newest), Some(oldest)) = (rows.first(), rows.last()) else { return Self { body, ends: None } };
+    fn new(body: Json, rows: &[impl Row], cut_by: Option<Gap>) -> Self {
+        let (Some(newest), Some(oldest)) = (rows.first(), rows.last()) else {
+            return Self { body, ends: None, cut_by };
+        };
         let ends = PageEnds {
             newest_cursor: newest.cursor(),
             oldest_cursor: oldest.cursor(),
             oldest_time_ns: oldest.time_ns(),
         };
-        Self { body, ends: Some(ends) }
+        Self { body, ends: Some(ends), cut_by }
     }
 
     /// Adds the cursors to the response, and records the cut. Clients request the next page until a response has no
     /// cursor.
     fn respond(self, list: List, page: Page, operation: &Operation) -> Response {
         let mut response = self.body.into_response();
+        if let Some(gap) = self.cut_by {
+            response.headers_mut().insert("history-gap", errors::gap_period(gap).try_into().expect("it is ASCII"));
+        }
         if let Some(ends) = self.ends {
             response.headers_mut().insert("cb-before", HeaderValue::from(ends.newest_cursor));
             response.headers_mut().insert("cb-after", HeaderValue::from(ends.oldest_cursor));

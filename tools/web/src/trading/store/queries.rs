@@ -1,7 +1,8 @@
 //! Queries of one key's rows.
 //!
 //! **Invariant:** a result is complete. If a row that the history lacks could belong to it, the query fails with that
-//! gap. Rows that have expired are not lacking.
+//! gap. Rows that have expired are not lacking. A page without a lower limit is complete as far as it goes: it ends where
+//! it reaches a gap, and the next page fails.
 
 use super::rows::{ALL, Label, Merged, Row, Rows};
 use super::tables::{Tables, Usage};
@@ -10,6 +11,7 @@ use crate::trading::products::Products;
 use crate::trading::rows::{ClientId, Fill, Order};
 use redb::Error;
 use serde::{Deserialize, Serialize};
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -56,6 +58,8 @@ pub struct Reader<'a, 't> {
     now_ns: u64,
     /// Rows that ended before this time have expired.
     horizon_ns: u64,
+    /// The gap at which the last page has ended early.
+    pub cut_by: Cell<Option<Gap>>,
 }
 
 impl Page {
@@ -107,7 +111,16 @@ impl<'a, 't> Reader<'a, 't> {
         tables.orders.read_count.set(0);
         tables.fills.read_count.set(0);
         let progress = tables.progress_of(session)?.unwrap_or_default();
-        Ok(Self { tables, session, products, progress, usage: tables.usage_of(session), now_ns, horizon_ns })
+        Ok(Self {
+            tables,
+            session,
+            products,
+            progress,
+            usage: tables.usage_of(session),
+            now_ns,
+            horizon_ns,
+            cut_by: Cell::new(None),
+        })
     }
 
     /// The number of rows that the query has read so far, whether they were returned or not.
@@ -146,22 +159,44 @@ impl<'a, 't> Reader<'a, 't> {
     pub fn orders(&self, page: &Page, statuses: Statuses) -> Result<Vec<Order>, QueryError> {
         let label = if statuses == Statuses::Open { Some(Label::LIVE) } else { None };
         let select = |order: &Order| statuses != Statuses::Done || order.is_done();
-        let (orders, times_ns) = self.page(&self.tables.orders, label, page, select)?;
+        let (mut orders, times_ns) = self.page(&self.tables.orders, label, page, select)?;
         // The venue restates the open orders at each login, so no gap hides one.
         if statuses != Statuses::Open {
-            self.check(&self.progress.gaps, self.usage.unfilled_evicted_ns, &times_ns)?;
+            let checked = self.check(&self.progress.gaps, self.usage.unfilled_evicted_ns, &times_ns);
+            self.cut_at_gap(&mut orders, page, checked)?;
         }
         orders.into_iter().map(|order| self.verified(order)).collect()
     }
 
     /// One page of the key's fills, or of one order's, newest first.
     pub fn fills(&self, page: &Page, order_id: Option<u64>) -> Result<Vec<Fill>, QueryError> {
-        let (fills, times_ns) = self.page(&self.tables.fills, order_id.map(Label::order), page, |_| true)?;
+        let (mut fills, times_ns) = self.page(&self.tables.fills, order_id.map(Label::order), page, |_| true)?;
         match order_id {
             Some(id) => self.check_fills_of_order(id, &times_ns)?,
-            None => self.check(&self.progress.gaps, self.usage.evicted_ns, &times_ns)?,
+            None => {
+                self.cut_at_gap(&mut fills, page, self.check(&self.progress.gaps, self.usage.evicted_ns, &times_ns))?
+            }
         }
         Ok(fills)
+    }
+
+    /// Shortens a page to the rows after the gap that `checked` has found. It fails if there are none, or if the request
+    /// has named a start from which it expects all rows.
+    fn cut_at_gap(
+        &self,
+        rows: &mut Vec<impl Row>,
+        page: &Page,
+        checked: Result<(), QueryError>,
+    ) -> Result<(), QueryError> {
+        let has_start = *page.times_ns.start() != 0 || page.before.is_some();
+        match checked {
+            Err(QueryError::Gap(gap)) if !has_start && rows.first().is_some_and(|row| row.time_ns() > gap.to_ns) => {
+                rows.truncate(rows.iter().take_while(|row| row.time_ns() > gap.to_ns).count());
+                self.cut_by.set(Some(gap));
+                Ok(())
+            }
+            checked => checked,
+        }
     }
 
     /// Fails if the history may lack a fill that this order had within `times_ns`.

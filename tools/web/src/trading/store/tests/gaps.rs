@@ -1,6 +1,6 @@
-//! A query fails if and only if it reaches into a gap.
+//! A query fails if and only if it reaches into a gap. A page without a start ends there first.
 
-use super::{EVERYTHING, gap_of, reader, save, trade, with_tables};
+use super::{EVERYTHING, SINCE_START, gap_of, reader, save, trade, with_tables};
 use crate::trading::rows::Order;
 use crate::trading::script::{QUANTITY, Script, terms};
 use crate::trading::store::{Page, Reader, Statuses};
@@ -33,7 +33,7 @@ fn trimmed_messages_are_a_gap_only_if_they_concern_an_order() {
             script.log_in(0);
             script.restate(next_number, open);
             let reader = reader(&mut script, tables);
-            assert_eq!(gap_of(reader.fills(&EVERYTHING, None)).is_some(), is_gap, "case {index}");
+            assert_eq!(gap_of(reader.fills(&SINCE_START, None)).is_some(), is_gap, "case {index}");
             assert_eq!(reader.orders(&EVERYTHING, Statuses::Open).unwrap().len(), open.len());
             let is_unchanged = open.contains(&(1, 101, 0));
             assert_eq!(gap_of(reader.fills(&EVERYTHING, Some(101))).is_none(), is_unchanged, "case {index}");
@@ -75,11 +75,18 @@ fn a_query_on_either_side_of_a_gap_succeeds() {
         script.log_in(0);
         script.restate_nothing(6);
         let history = reader(&mut script, tables);
-        let gap = gap_of(history.fills(&EVERYTHING, None)).unwrap();
+        // Regression: this page failed too, so a gap hid all that came after it.
+        assert_eq!(history.fills(&EVERYTHING, None).unwrap().len(), 2);
+        let gap = history.cut_by.take().unwrap();
+        assert_eq!(history.orders(&EVERYTHING, Statuses::All).unwrap().len(), 2);
+        assert_eq!(history.cut_by.take(), Some(gap));
         assert!((gap.from_ns..=gap.to_ns).contains(&lost_ns));
         for (page, count) in [
             (Page { limit: 2, ..EVERYTHING }, Some(2)),
-            (Page { limit: 3, ..EVERYTHING }, None),
+            (Page { limit: 3, ..EVERYTHING }, Some(2)),
+            (Page { after: Some(late[1]), ..EVERYTHING }, Some(1)),
+            (Page { times_ns: gap.to_ns..=u64::MAX, ..EVERYTHING }, None),
+            (Page { times_ns: 0..=gap.to_ns, ..EVERYTHING }, None),
             (Page { times_ns: gap.to_ns + 1..=u64::MAX, ..EVERYTHING }, Some(2)),
             (Page { times_ns: 0..=gap.from_ns - 1, ..EVERYTHING }, Some(2)),
             (Page { times_ns: lost_ns..=lost_ns, ..EVERYTHING }, None),
@@ -99,7 +106,7 @@ fn a_query_on_either_side_of_a_gap_succeeds() {
         script.roll();
         assert!(reader(&mut script, tables).named_order(&wire_client_id("3")).unwrap().is_none());
         let after_expiry = Reader::new(tables, 1, script.products.clone(), script.now_ns(), gap.to_ns + 1).unwrap();
-        assert_eq!(gap_of(after_expiry.fills(&EVERYTHING, None)), None);
+        assert_eq!(gap_of(after_expiry.fills(&SINCE_START, None)), None);
     });
 }
 
@@ -193,7 +200,7 @@ fn a_fill_of_a_deleted_instrument_is_listed_if_its_scale_is_known_and_else_a_gap
         script.receive(|bytes| terms().encode(AppendageBuffer::new().appendage(), bytes));
         trade(&mut script, 2);
         let reader = reader(&mut script, tables);
-        assert!(gap_of(reader.fills(&EVERYTHING, None)).is_some());
+        assert!(gap_of(reader.fills(&SINCE_START, None)).is_some());
         let newest = reader.fills(&Page { limit: 1, ..EVERYTHING }, None).unwrap();
         assert_eq!(serde_json::json!(newest[0].json(0))["price"], "90.00");
     });
@@ -246,11 +253,11 @@ fn the_size_limit_takes_the_largest_keys_unfilled_orders_first_and_leaves_a_gap(
         tables.evict().unwrap();
         let history = reader(&mut maker, tables);
         assert_eq!(history.fills(&EVERYTHING, None).unwrap().len(), 148);
-        assert!(gap_of(history.order(250)).is_some() && gap_of(history.orders(&EVERYTHING, Statuses::All)).is_some());
+        assert!(gap_of(history.order(250)).is_some() && gap_of(history.orders(&SINCE_START, Statuses::All)).is_some());
         tables.evict().unwrap();
         let history = reader(&mut maker, tables);
         assert!(
-            gap_of(history.fills(&EVERYTHING, None)).is_some()
+            gap_of(history.fills(&SINCE_START, None)).is_some()
                 && gap_of(history.fills(&EVERYTHING, Some(102))).is_some()
         );
         assert_eq!(reader(&mut quiet, tables).fills(&EVERYTHING, None).unwrap().len(), 1);

@@ -16,6 +16,10 @@ use std::sync::Arc;
 const EVERYTHING: Page =
     Page { product_id: None, times_ns: 0..=u64::MAX, after: None, before: None, limit: usize::MAX };
 
+/// Unlike [`EVERYTHING`], it fails if there is any gap.
+const SINCE_START: Page =
+    Page { product_id: None, times_ns: 1..=u64::MAX, after: None, before: None, limit: usize::MAX };
+
 fn with_tables(test: impl FnOnce(&mut Tables<'_>)) {
     let database = Database::builder().create_with_backend(InMemoryBackend::new()).unwrap();
     test(&mut Tables::open(&database.begin_write().unwrap()).unwrap());

@@ -4,6 +4,7 @@ use crate::config_file::{TRADING_PATHS, first_existing};
 use crate::setup::host::{TRADING_METRICS_PORT, local};
 use crate::setup::trading::CONFIG_NAME;
 use lockstep_web::trading::Config;
+use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
@@ -29,6 +30,8 @@ pub struct RunningApi {
     pub legacy_keys: Vec<String>,
     /// `None` before release 0.5.0.
     pub keys_max: Option<u32>,
+    /// `lockstep_trading_key_away_seconds` by key. `None` before release 0.5.0, or while the history is not available.
+    pub away_seconds: Option<BTreeMap<String, u64>>,
 }
 
 impl RunningApi {
@@ -49,9 +52,16 @@ impl RunningApi {
         let labels = |prefix: &str| {
             text.lines().filter_map(|line| line.strip_prefix(prefix)?.strip_suffix("\"} 1")).map(String::from).collect()
         };
+        let keys_max = text.lines().find_map(|line| line.strip_prefix("lockstep_trading_keys_max ")?.parse().ok());
+        let away_seconds = text.lines().filter_map(|line| {
+            let (key, value) = line.strip_prefix("lockstep_trading_key_away_seconds{key=\"")?.rsplit_once("\"} ")?;
+            Some((key.replace("\\\"", "\"").replace(r"\\", r"\"), value.parse().ok()?))
+        });
+        let has_history = keys_max.is_some() && text.contains("\nlockstep_trading_history_available 1");
         Some(Self {
             address,
-            keys_max: text.lines().find_map(|line| line.strip_prefix("lockstep_trading_keys_max ")?.parse().ok()),
+            keys_max,
+            away_seconds: has_history.then(|| away_seconds.collect()),
             master_keys: labels("lockstep_trading_master_key{fingerprint=\""),
             legacy_keys: labels("lockstep_trading_legacy_key{key=\""),
         })

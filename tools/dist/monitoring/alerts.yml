@@ -430,6 +430,13 @@ groups:
           summary: "{{ $labels.cluster }}: the trading API at {{ $labels.instance }} has set a damaged history aside"
           runbook: docs/reference/alerts.md#lockstepapihistoryrebuilt
 
+      - alert: LockstepApiKeysAway
+        expr: count without (key) (lockstep_trading_key_away_seconds > 4 * 86400 < 7 * 86400) > 0
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ $value }} keys of the trading API at {{ $labels.instance }} can soon get a gap in their history"
+          runbook: docs/reference/alerts.md#lockstepapikeysaway
+
       - alert: LockstepApiHistoryGap
         expr: increase(lockstep_trading_history_gaps_total[15m]) > 0
         labels: { severity: ticket }

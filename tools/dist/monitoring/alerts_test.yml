@@ -834,6 +834,18 @@ tests:
           - { labels: '{cluster="bad"}', value: 1 }
           - { labels: '{cluster="bad-at-start"}', value: 1 }
 
+  - name: LockstepApiKeysAway
+    interval: 15s
+    input_series:
+      - { series: 'lockstep_trading_key_away_seconds{cluster="bad",instance="bad-1",job="lockstep-trading",key="BOT1"}', values: 345500+15x60 }
+      - { series: 'lockstep_trading_key_away_seconds{cluster="recent",instance="recent-1",job="lockstep-trading",key="BOT1"}', values: 0+15x60 }
+      - { series: 'lockstep_trading_key_away_seconds{cluster="gone",instance="gone-1",job="lockstep-trading",key="BOT1"}', values: 700000+15x60 }
+    promql_expr_test:
+      - expr: group by (cluster) (max_over_time(ALERTS{alertname="LockstepApiKeysAway",alertstate="firing"}[1h]))
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{cluster="bad"}', value: 1 }
+
   - name: LockstepApiHistoryGap
     interval: 15s
     input_series:

@@ -1,4 +1,4 @@
-//! Lists the keys of the trading API that should be replaced, and gathers what `api_limits` compares.
+//! Lists the keys of the trading API that should be replaced or may get a gap in their history, and gathers what `api_limits` compares.
 //!
 //! In the log, a key of release 0.3.0 is an ordinary session. Only the API can recognise one, when it signs a request.
 
@@ -10,6 +10,7 @@ use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{CapacityView, Command, SessionView};
 use lockstep_api::config::{Config, GatewayConfig};
 use lockstep_web::trading::{self, MasterKeys};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -28,6 +29,8 @@ pub fn check(node: Option<&Config>) -> Vec<Finding> {
         venue: venue.as_ref().map(|(sessions, capacity)| (&sessions[..], capacity.sessions_max)),
     };
     let mut findings = Vec::from_iter(limits.check());
+    let away_seconds = api.as_ref().and_then(|api| api.away_seconds.as_ref());
+    findings.extend(absent(limits.venue.map(|(sessions, _)| sessions), away_seconds, node));
     let mut legacy = api.map(|api| api.legacy_keys).unwrap_or_default();
     if let Some((mut sessions, _)) = venue {
         sessions.retain(|it| it.has_password);
@@ -46,6 +49,41 @@ pub fn check(node: Option<&Config>) -> Vec<Finding> {
 fn sessions_and_capacity(node: &Config) -> Option<(Vec<SessionView>, CapacityView)> {
     let mut client = AdminClient::connect_within(&node.admin.socket_path(&node.data.directory), TIMEOUT).ok()?;
     Some((client.ask(Command::ShowSessions, None).ok()?, client.ask(Command::ShowCapacity, None).ok()?))
+}
+
+/// The keys whose history has a gap if they stay away: those that are not logged in, and have open orders at the venue or
+/// in the history, or have no history although they were used.
+fn absent(
+    sessions: Option<&[SessionView]>,
+    away_seconds: Option<&BTreeMap<String, u64>>,
+    node: Option<&Config>,
+) -> Option<Finding> {
+    let with_age = |user: &str, seconds: u64| format!("{user} ({} h)", seconds / 3600);
+    let mut keys = Vec::new();
+    if let Some(sessions) = sessions {
+        let is_absent = |it: &&SessionView| it.has_password && it.order_entry && it.epoch != 0 && !it.connected;
+        for session in sessions.iter().filter(is_absent) {
+            let is_key = session.master_key.is_some();
+            match away_seconds.map(|all| all.get(&session.user)) {
+                Some(Some(&seconds)) if seconds != 0 => keys.push(with_age(&session.user, seconds)),
+                Some(None) if is_key => keys.push(format!("{} (no history)", session.user)),
+                _ if is_key && session.open_orders != 0 => keys.push(session.user.clone()),
+                _ => {}
+            }
+        }
+    } else {
+        keys.extend(away_seconds?.iter().filter(|(_, seconds)| **seconds != 0).map(|(user, it)| with_age(user, *it)));
+    }
+    if keys.is_empty() {
+        return None;
+    }
+    let days = node.map_or(String::new(), |node| format!(" ({})", node.streams.keep_days));
+    let what = format!(
+        "unless they send a request within streams.keep_days{days} of their last, these keys can get a gap in their \
+         history: {}",
+        keys.join(", ")
+    );
+    Some(Finding::warn("absent API keys", what, "ask their owners to send any request (docs/how-to/api-history.md)"))
 }
 
 /// The sessions that are defined as release 0.3.0 has defined its keys, except those that are `known` to be such.

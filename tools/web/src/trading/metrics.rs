@@ -27,6 +27,8 @@ pub struct Metrics {
     /// `lockstep admin issue-key` and `lockstep doctor` read this and the next one.
     pub master_keys: Family<[(&'static str, String); 1], Gauge>,
     legacy_keys: Family<[(&'static str, String); 1], Gauge>,
+    /// `lockstep doctor` reads this too. Each scrape replaces all series, while it holds the lock.
+    away_seconds: Mutex<Family<[(&'static str, String); 1], Gauge>>,
     bad_signatures: Counter,
     /// Separate from `warnings`, so that an unauthenticated client cannot suppress those.
     bad_signature_warnings: Mutex<Bucket>,
@@ -78,6 +80,11 @@ impl Default for Metrics {
             },
             master_keys: add(all, "master_key", "1 for each master key that this process accepts"),
             legacy_keys: add(all, "legacy_key", "1 for each key of release 0.3.0 that has signed a request"),
+            away_seconds: Mutex::new(add(
+                all,
+                "key_away_seconds",
+                "For each key in the history: the age of its history if it has open orders and is not in use, and else 0",
+            )),
             bad_signatures: add(all, "bad_signatures", "Requests and subscriptions with a wrong or old signature"),
             bad_signature_warnings: Mutex::new(Bucket::new(10, BAD_SIGNATURE_PERIOD_NS)),
             registry,
@@ -87,16 +94,20 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    pub fn encode(&self) -> String {
+    /// `away_seconds` has a value for each user.
+    pub fn encode(&self, away_seconds: impl Iterator<Item = ([u8; 6], u64)>) -> String {
+        let family = self.away_seconds.lock().expect("a panic ends the process");
+        family.clear();
+        for (user, seconds) in away_seconds {
+            family.get_or_create(&key_label(&user)).set(seconds as i64);
+        }
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &self.registry).expect("a string takes any text");
         text
     }
 
     pub fn record_legacy_key(&self, user: User) {
-        // The encoder does not escape label values.
-        let name = String::from_utf8_lossy(user.as_bytes()).replace('\\', r"\\").replace('"', r#"\""#);
-        self.legacy_keys.get_or_create(&[("key", name)]).set(1);
+        self.legacy_keys.get_or_create(&key_label(user.as_bytes())).set(1);
     }
 
     pub fn record_bad_signature(&self, key: &str, address: IpAddr, now_ns: u64) {
@@ -116,4 +127,9 @@ impl Metrics {
             tracing::warn!(suppressed, "trading: {what}");
         }
     }
+}
+
+fn key_label(user: &[u8]) -> [(&'static str, String); 1] {
+    // The encoder does not escape label values.
+    [("key", String::from_utf8_lossy(user.trim_ascii_end()).replace('\\', r"\\").replace('"', r#"\""#))]
 }

@@ -8,7 +8,7 @@ use super::link::{Link, Venue};
 use super::metrics::Metrics;
 use super::products::{Product, ProductCache};
 use super::session::Session;
-use super::store::{Settings, Store};
+use super::store::{Settings, Store, StoredKey};
 use super::subscribers::Subscribers;
 use crate::hub::SharedHub;
 use crate::limits::Now;
@@ -17,7 +17,7 @@ use crate::rest::Failure;
 use lockstep_runtime::address_list::AddressList;
 use lockstep_service::throttle::Budget;
 use lockstep_translator::login::{Gateways, Principal};
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
@@ -31,7 +31,7 @@ const REVOKED_KEYS_MAX: usize = 10_000;
 
 /// The keys in use, by the padded user and the password. So a revoked key shares nothing with its user's new one.
 /// `None` once closed.
-type ActiveKeys = Option<HashMap<Vec<u8>, Arc<ActiveKey>>>;
+type ActiveKeys = Option<BTreeMap<Vec<u8>, Arc<ActiveKey>>>;
 
 pub struct Service {
     pub config: Config,
@@ -78,7 +78,7 @@ impl Service {
             runtime: Handle::current(),
             writers,
             key,
-            active_keys: Mutex::new(Some(HashMap::new())),
+            active_keys: Mutex::new(Some(BTreeMap::new())),
         })
     }
 
@@ -173,15 +173,28 @@ impl Service {
     pub fn scrape(&self) -> String {
         // The database's thread cannot report that it hangs.
         self.metrics.history.available.set(self.venue.store.is_available().into());
-        let active_count = self.active_keys().as_ref().map_or(0, HashMap::len);
+        let active_count = self.active_keys().as_ref().map_or(0, BTreeMap::len);
         self.metrics.keys.set(self.keys_in_use(active_count) as i64);
-        self.metrics.encode()
+        let now_ns = Now::read().unix_ns;
+        let away_seconds = |key: StoredKey| {
+            let is_away = key.is_open_ended && self.keys_of(key.user).is_empty();
+            (key.user, if is_away { now_ns.saturating_sub(key.time_ns).div_ceil(1_000_000_000).max(1) } else { 0 })
+        };
+        self.metrics.encode(self.venue.store.keys().into_iter().map(away_seconds))
+    }
+
+    /// The active keys with this name that the venue has not refused. There are several only until it has.
+    pub fn keys_of(&self, user: [u8; 6]) -> Vec<Arc<ActiveKey>> {
+        let active_keys = self.active_keys();
+        let later = active_keys.iter().flat_map(|all| all.range(user.to_vec()..));
+        let named = later.take_while(|(name, _)| name.starts_with(&user)).map(|(_, key)| key);
+        Vec::from_iter(named.filter(|key| !key.lock().is_revoked).cloned())
     }
 
     /// Admits no further request or login, and closes the WebSockets. Requests that have been sent get their responses.
     pub fn close(&self) {
         let active_keys = self.active_keys().take();
-        for active_key in active_keys.into_iter().flat_map(HashMap::into_values) {
+        for active_key in active_keys.into_iter().flat_map(BTreeMap::into_values) {
             active_key.update(|state| {
                 state.is_closed = true;
                 state.save();

@@ -138,6 +138,11 @@ impl Progress {
             && self.position.is_none_or(|position| (1..=u64::MAX / 2).contains(&position.number))
     }
 
+    /// Whether messages were skipped, and no restatement has shown yet whether that is a gap.
+    pub fn is_skipping(&self) -> bool {
+        self.skip.is_some()
+    }
+
     /// Begins a skip, or extends the one that no restatement has ended yet.
     pub(super) fn begin_skip(&mut self, resumption: &Resumption) {
         let may_hide_break = self.may_hide_break(resumption);

@@ -31,6 +31,7 @@ pub use fuzz::{FuzzHistory, FuzzStream};
 pub use paging::{Cut, Cuts, List};
 pub use queries::{Page, QueryError, Reader, Statuses};
 pub use rows::Row;
+pub use tables::StoredKey;
 pub use worker::{Settings, open_lock_file};
 
 use super::history::{Batch, Gap, History, Owner, Progress};
@@ -87,6 +88,7 @@ impl Store {
             is_stopping: AtomicBool::new(false),
             backlog_rows: AtomicUsize::new(0),
             active_at_ns: AtomicU64::new(Now::read().monotonic_ns),
+            keys: Default::default(),
         });
         let worker = Worker::new(Arc::clone(&shared), queue, metrics);
         let thread = std::thread::Builder::new().name("history".to_owned()).spawn(|| worker.run())?;
@@ -105,6 +107,11 @@ impl Store {
 
     pub fn is_available(&self) -> bool {
         self.shared.is_open.load(Ordering::Relaxed) && !self.is_stalled()
+    }
+
+    /// The keys that the file had a few seconds ago.
+    pub fn keys(&self) -> Vec<StoredKey> {
+        self.shared.keys.lock().expect("a panic ends the process").clone()
     }
 
     /// Whether a key that has lost its lease could catch up now.

@@ -49,6 +49,16 @@ impl Stored for Broken {
     }
 }
 
+/// How far the file has a key's history.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct StoredKey {
+    pub user: [u8; 6],
+    /// The time of its last message.
+    pub time_ns: u64,
+    /// Orders could have changed since then even without a login: it has live ones, or its catch-up is unfinished.
+    pub is_open_ended: bool,
+}
+
 /// All tables, open in one write transaction. The first part of each table's key is the session id.
 pub struct Tables<'t> {
     pub(super) orders: Rows<'t, Order>,
@@ -167,6 +177,21 @@ impl<'t> Tables<'t> {
         }
         client_ids.reverse();
         Ok(History::restore(Checkpoint { progress, live }, client_ids))
+    }
+
+    pub fn keys(&self) -> Result<Vec<StoredKey>, Error> {
+        let mut keys = Vec::new();
+        for entry in self.progress.iter()? {
+            let (session, value) = entry?;
+            let progress: Progress = decode(value.value())?;
+            let is_open_ended = progress.is_skipping() || self.has_live_orders(session.value())?;
+            keys.push(StoredKey { user: progress.owner.user, time_ns: progress.time_ns, is_open_ended });
+        }
+        Ok(keys)
+    }
+
+    pub(super) fn has_live_orders(&self, session: u32) -> Result<bool, Error> {
+        Ok(self.orders.scan(session, Some(Label::LIVE), ALL)?.next().transpose()?.is_some())
     }
 
     /// The points to which a key can be rolled back, newest first.

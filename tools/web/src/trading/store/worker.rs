@@ -1,7 +1,7 @@
 //! The thread that owns the database. It always has one write transaction open, in which it also runs the queries.
 
 use super::file::{BLOCK_BYTES, CheckedFile, open_private};
-use super::tables::Tables;
+use super::tables::{StoredKey, Tables};
 use crate::limits::Now;
 use crate::trading::history::DAY_NS;
 use crate::trading::metrics::HistoryMetrics;
@@ -14,7 +14,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::sync::{Arc, Once};
+use std::sync::{Arc, Mutex, Once};
 use std::time::{Duration, Instant};
 
 const CACHE_BYTES: usize = 32 << 20;
@@ -24,6 +24,8 @@ const VERIFIED_BYTES_MAX: u64 = 512 << 20;
 /// A crash loses the rows of this period, and the venue's streams supply them again.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(3600);
+/// How often [`Shared::keys`] is read again.
+const KEYS_INTERVAL: Duration = Duration::from_secs(5);
 const IDLE_INTERVAL: Duration = Duration::from_millis(250);
 const LOCK_INTERVAL: Duration = Duration::from_millis(20);
 /// A predecessor releases the file sooner, so a longer wait is logged.
@@ -52,6 +54,8 @@ pub struct Shared {
     pub backlog_rows: AtomicUsize,
     /// The monotonic time at which the thread was last ready for a command.
     pub active_at_ns: AtomicU64,
+    /// A recent copy of [`Tables::keys`].
+    pub keys: Mutex<Vec<StoredKey>>,
 }
 
 type Job = Box<dyn FnOnce(&mut Tables<'_>) -> Result<(), Error> + Send>;
@@ -83,6 +87,7 @@ pub struct Worker {
     /// The session id at which a pass of expiry continues.
     expiring: Option<u32>,
     expiry_due: Instant,
+    keys_due: Instant,
 }
 
 impl Settings {
@@ -127,7 +132,8 @@ pub fn is_damage(error: &Error) -> bool {
 
 impl Worker {
     pub fn new(shared: Arc<Shared>, queue: Receiver<Command>, metrics: HistoryMetrics) -> Self {
-        Self { shared, queue, metrics, leases: HashMap::new(), expiring: None, expiry_due: Instant::now() }
+        let now = Instant::now();
+        Self { shared, queue, metrics, leases: HashMap::new(), expiring: None, expiry_due: now, keys_due: now }
     }
 
     /// Serves commands until a stop. A failure ends all leases, and the file is opened again after a backoff.
@@ -209,6 +215,9 @@ impl Worker {
             tables.identified = identified;
             // The first transaction only shows that the file can be written.
             let is_open = self.shared.is_open.load(Ordering::Relaxed);
+            if !is_open {
+                self.copy_keys(&tables)?;
+            }
             let next = if is_open { self.run_commands(&mut tables)? } else { Next::Continue };
             identified = std::mem::take(&mut tables.identified);
             drop(tables);
@@ -248,8 +257,18 @@ impl Worker {
                 None => self.expire(tables)?,
             }
             self.metrics.bytes.set(tables.reserved_bytes() as i64);
+            if Instant::now() >= self.keys_due {
+                self.copy_keys(tables)?;
+            }
         }
         Ok(Next::Continue)
+    }
+
+    fn copy_keys(&mut self, tables: &Tables<'_>) -> Result<(), Error> {
+        let keys = tables.keys()?;
+        *self.shared.keys.lock().expect("a panic ends the process") = keys;
+        self.keys_due = Instant::now() + KEYS_INTERVAL;
+        Ok(())
     }
 
     /// Removes rows in steps, until the database fits its size limit or at least `rows_max` are removed.

@@ -8,6 +8,8 @@ use axum::http::StatusCode;
 use lockstep_record::event::RejectReason;
 use std::fmt::Display;
 
+const MILLISECOND_NS: u64 = 1_000_000;
+
 pub fn unauthorized() -> Failure {
     let message = "invalid signature: check the key, the secret, the passphrase, and that the clock is within 30 s";
     Failure(StatusCode::UNAUTHORIZED, message.to_owned())
@@ -46,16 +48,18 @@ pub fn unknown_outcome() -> Failure {
     Failure(StatusCode::GATEWAY_TIMEOUT, message.to_owned())
 }
 
+fn time_text(time_ns: u64) -> String {
+    serde_json::json!(Time(time_ns)).as_str().unwrap_or_default().to_owned()
+}
+
 /// `from TIME to TIME`.
 pub fn gap_period(gap: Gap) -> String {
-    const MILLISECOND_NS: u64 = 1_000_000;
-    let text = |time_ns| serde_json::json!(Time(time_ns)).as_str().unwrap_or_default().to_owned();
     // Both are the next milliseconds outside the gap, so that they can be used as they are.
     let from = match (gap.from_ns / MILLISECOND_NS).checked_sub(1) {
-        Some(milliseconds) => text(milliseconds * MILLISECOND_NS),
+        Some(milliseconds) => time_text(milliseconds * MILLISECOND_NS),
         None => "the first order".to_owned(),
     };
-    let to = text((gap.to_ns / MILLISECOND_NS + 1) * MILLISECOND_NS);
+    let to = time_text((gap.to_ns / MILLISECOND_NS + 1) * MILLISECOND_NS);
     format!("from {from} to {to}")
 }
 
@@ -66,6 +70,24 @@ pub fn history_gap(gap: Gap) -> Failure {
          the operator for its export",
         gap_period(gap)
     );
+    Failure(StatusCode::UNPROCESSABLE_ENTITY, message)
+}
+
+/// For a read-only key, when another key of its firm may have orders and fills that the history lacks.
+pub fn behind(user: [u8; 6], since_ns: u64) -> Failure {
+    let user = user.trim_ascii_end().escape_ascii();
+    let since =
+        if since_ns == 0 { "its first order".to_owned() } else { time_text(since_ns - since_ns % MILLISECOND_NS) };
+    let message = format!(
+        "history gap: the orders and fills of the key {user} since {since} may be missing. Send any request with that \
+         key. If it is no longer used, ask the operator to revoke it and to cancel its orders"
+    );
+    Failure(StatusCode::UNPROCESSABLE_ENTITY, message)
+}
+
+/// For a read-only key, when the venue does not list its firm's keys. No retry can succeed.
+pub fn firm_unknown(why: &str) -> Failure {
+    let message = format!("history gap: a read-only key cannot list the keys of its firm, because {why}");
     Failure(StatusCode::UNPROCESSABLE_ENTITY, message)
 }
 

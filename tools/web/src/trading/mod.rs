@@ -10,7 +10,8 @@
 //! store             the database of those rows, from which `http` serves lists
 //! ```
 //! **Invariants:**
-//! - A request reaches only the session of the key that has signed it, and no login precedes that check.
+//! - A request reaches only the session of the key that has signed it, and no login precedes that check. A read-only
+//!   key also reads the stored rows of the keys that the venue lists for its firm.
 //! - No request is ever sent twice, and no order before the stream has been read up to the login. A login ends the
 //!   session's earlier connection, so the history then has every order that any process has sent.
 //! - The threads that serve orders run only signed connections, no public handler, and never take the hub's lock.

@@ -3,7 +3,8 @@
 use super::active_key::{ActiveKey, REQUEST_TIMEOUT, State};
 use super::early_cancels::{self, Target};
 use super::errors;
-use super::history::Watch;
+use super::history::{Firm, Watch};
+use super::keys::KeyKind;
 use super::products::{Prices, Product};
 use super::request::{Entry, NewOrder};
 use super::rows::Order;
@@ -20,10 +21,14 @@ use lockstep_wire::ouch::outbound::{Balance, TradingTerms};
 use serde_json::json;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use tokio::time::{Instant, timeout_at};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// A query counts as one more request for so many rows, which take about as long as an order.
 const ROWS_PER_REQUEST: u32 = 20;
+/// How long a read-only key's query waits for the other keys of its firm to log in and catch up.
+const FIRM_KEYS_TIMEOUT: Duration = Duration::from_secs(2);
+const FIRM_RETRY_PAUSE: Duration = Duration::from_millis(20);
 const CLIENT_PREFIX: &str = "client:";
 
 /// One admitted request.
@@ -74,6 +79,7 @@ impl Operation {
             return Err(errors::rate_limited("this key's earlier lists are not paid yet"));
         }
         let store = &self.service.venue.store;
+        let firm = if self.reads_firm() { Some(self.current_firm().await?) } else { None };
         let receiver = loop {
             // The login comes first, so that no permit is held while waiting for it.
             self.read(|_| Ok(())).await?;
@@ -89,7 +95,7 @@ impl Operation {
                 let lease = state.lease.as_ref().ok_or_else(errors::history_unavailable)?;
                 let active_key = Arc::clone(&self.active_key);
                 // The thread charges the key, because a client that disconnects cancels this future.
-                break lease.query(permit, products, move |reader| {
+                break lease.query(permit, products, firm, move |reader| {
                     let result = query(reader);
                     charge(&mut active_key.lock(), reader.read_count());
                     result
@@ -97,9 +103,48 @@ impl Operation {
             }
         };
         match timeout_at(self.deadline, receiver).await {
-            Ok(Ok(result)) => result.map_err(errors::history_gap),
+            Ok(Ok(Ok(result))) => Ok(result),
+            Ok(Ok(Err(QueryError::Gap(gap)))) => Err(errors::history_gap(gap)),
+            Ok(Ok(Err(QueryError::Behind { user, since_ns }))) => Err(errors::behind(user, since_ns)),
             _ => Err(errors::history_unavailable()),
         }
+    }
+
+    /// Whether queries of the history cover all keys of the firm.
+    pub fn reads_firm(&self) -> bool {
+        self.active_key.kind == KeyKind::ReadOnly
+    }
+
+    /// Has the venue list the firm's sessions. Those that are active keys here then submit their rows up to that point.
+    async fn current_firm(&self) -> Result<Firm, Failure> {
+        let firm = loop {
+            match self.query(Session::query_firm).await? {
+                Some(firm) => break firm,
+                None if Instant::now() < self.deadline => sleep(FIRM_RETRY_PAUSE).await,
+                None => return Err(errors::rate_limited("the venue limits the queries of a firm with many keys")),
+            }
+        };
+        // The query reports a key that is not ready by then.
+        let deadline = self.deadline.min(Instant::now() + FIRM_KEYS_TIMEOUT);
+        for listed in &firm.sessions {
+            let save = |state: &mut State| {
+                let position = state.session.history.progress.position;
+                match state.session.phase {
+                    Phase::Refused(_) => {}
+                    Phase::Ready if position.is_some_and(|it| it.number >= listed.next_number) => state.save(),
+                    Phase::Ready => return None,
+                    _ => {
+                        state.is_wanted = true;
+                        return None;
+                    }
+                }
+                Some(())
+            };
+            for key in self.service.keys_of(listed.user) {
+                key.until(deadline, save).await;
+            }
+        }
+        Ok(firm)
     }
 
     pub fn charge(&self, rows: u32) {

@@ -116,6 +116,10 @@ impl Script {
         self.midnight() + self.timestamp
     }
 
+    pub fn date(&self) -> u32 {
+        FIRST_DATE + self.day
+    }
+
     fn midnight(&self) -> u64 {
         FIRST_MIDNIGHT + u64::from(self.day) * DAY_NS
     }
@@ -206,14 +210,14 @@ impl Script {
         self.state_terms();
     }
 
-    fn state_terms(&mut self) {
+    pub fn state_terms(&mut self) {
         let terms = SessionTerms {
             timestamp: 0,
             session_id: self.owner.session_id,
             firm: *b"ALFA",
             partition: 0,
             timeline: 0,
-            date: FIRST_DATE + self.day,
+            date: self.date(),
             midnight: self.midnight(),
         };
         self.receive(|bytes| terms.encode(AppendageBuffer::new().appendage(), bytes));

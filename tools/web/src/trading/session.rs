@@ -7,7 +7,7 @@
 //! Requests in flight when a connection ends are never sent again: another process may have taken their retry.
 
 use super::errors;
-use super::history::{Change, Gap, History, Resumption, StreamPosition, Watch, is_start_of_day};
+use super::history::{Change, Firm, Gap, History, Resumption, StreamPosition, Watch, is_start_of_day};
 use super::products::{LastTrade, Products};
 use super::request::Entry;
 use super::rows::{ClientId, OrderTerms, Requested, UserRef};
@@ -17,11 +17,11 @@ use lockstep_client::request::{
     encode_balances_query, encode_channel_query, encode_open_orders_query, push_id_and_scale, user_ref_after,
 };
 use lockstep_record::event::{RejectReason, RestatementMark, WithheldBalances};
-use lockstep_record::ouch::{capacity, cross, display, flag, side};
+use lockstep_record::ouch::{capacity, cross, display, flag, open_orders, side};
 use lockstep_translator::long_client_id;
 use lockstep_translator::terms::{encode_query, push};
-use lockstep_wire::ouch::inbound::{CancelOrder, EnterOrder};
-use lockstep_wire::ouch::outbound::{AccountQueryResponseView, Balance, TradingTerms};
+use lockstep_wire::ouch::inbound::{AccountQuery, CancelOrder, EnterOrder};
+use lockstep_wire::ouch::outbound::{AccountQueryResponseView, Balance, FirmSession, TradingTerms};
 use lockstep_wire::ouch::{AppendageBuffer, INBOUND_LENGTH_MAX, OptionTag, Outbound};
 use lockstep_wire::soup::{FRAME_HEADER_LENGTH, encode_unsequenced};
 use std::collections::{HashMap, VecDeque};
@@ -82,6 +82,8 @@ struct Entering {
 enum Query {
     Terms(Slot<TradingTerms>),
     Balances(Slot<Arc<[Balance]>>, Vec<Balance>),
+    /// The slot gets `None` if the venue limits such queries for the moment.
+    Firm(Slot<Option<Firm>>, Vec<FirmSession>),
     /// The last request of a connection.
     Last,
 }
@@ -245,6 +247,7 @@ impl Session {
                 let _ = slot.set(Ok(it.values()));
             }
             (Outbound::Balance(it), Some(Query::Balances(_, balances))) => balances.push(it.values()),
+            (Outbound::FirmSession(it), Some(Query::Firm(_, sessions))) => sessions.push(it.values()),
             (Outbound::AccountQueryResponse(it), _) => self.handle_query_response(it),
             _ if is_start_of_day(message) => {
                 self.terms.clear();
@@ -282,6 +285,8 @@ impl Session {
         if mark == Some(RestatementMark::Begin) {
             self.is_restatement_due = false;
         }
+        // A read-only key has no open orders, so it requests no restatement beside this query.
+        let ends_query = letter.is_none() || matches!(self.queries.front(), Some(Query::Firm(..)));
         match (&mut self.phase, mark) {
             (Phase::CatchingUp { must_ask, .. }, Some(RestatementMark::Limited)) => *must_ask = true,
             (Phase::CatchingUp { .. }, Some(RestatementMark::Begin)) => {
@@ -290,7 +295,7 @@ impl Session {
                 self.history.begin_restatement();
             }
             (Phase::Restating, Some(RestatementMark::End)) => self.end_restatement(),
-            (Phase::Ready | Phase::Leaving, _) if letter.is_none() => match self.queries.pop_front() {
+            (Phase::Ready | Phase::Leaving, _) if ends_query => match self.queries.pop_front() {
                 Some(Query::Terms(slot)) => {
                     // If the instrument exists, its Trading Terms have filled the slot, and this has no effect.
                     let _ = slot.set(Err(errors::product_not_found()));
@@ -303,10 +308,27 @@ impl Session {
                 Some(Query::Balances(slot, balances)) => {
                     let _ = slot.set(Ok(balances.into()));
                 }
+                Some(Query::Firm(slot, sessions)) => {
+                    let _ = slot.set(self.listed_firm(sessions, mark));
+                }
                 Some(Query::Last) => self.phase = Phase::Down,
                 None => {}
             },
             _ => {}
+        }
+    }
+
+    /// The result of a query of the firm's sessions, whose response has just arrived with `mark`.
+    fn listed_firm(&self, sessions: Vec<FirmSession>, mark: Option<RestatementMark>) -> Result<Option<Firm>, Failure> {
+        let progress = &self.history.progress;
+        let session_name = progress.position.expect("the response is a message").session_name;
+        match mark {
+            Some(RestatementMark::End) => {
+                Ok(Some(Firm { sessions, session_name, date: progress.date, time_ns: progress.time_ns }))
+            }
+            Some(RestatementMark::Limited) => Ok(None),
+            Some(_) => Err(errors::firm_unknown("the firm has more than 4096 sessions, or this one may enter orders")),
+            None => Err(errors::firm_unknown("the operator has not activated the feature corrections_0_5")),
         }
     }
 
@@ -446,6 +468,16 @@ impl Session {
         let slot = Slot::default();
         self.queries.push_back(Query::Terms(Arc::clone(&slot)));
         self.send(|bytes| encode_query(Some(&symbol), false, bytes));
+        slot
+    }
+
+    /// Sends a query of the sessions of a read-only key's firm.
+    pub fn query_firm(&mut self) -> Slot<Option<Firm>> {
+        let slot = Slot::default();
+        self.queries.push_back(Query::Firm(Arc::clone(&slot), Vec::new()));
+        let mut options = AppendageBuffer::new();
+        push(&mut options, OptionTag::OPEN_ORDERS, open_orders::FIRM_SESSIONS);
+        self.send(|bytes| AccountQuery {}.encode(options.appendage(), bytes));
         slot
     }
 

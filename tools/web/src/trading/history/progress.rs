@@ -10,6 +10,8 @@
 
 use crate::trading::rows::UserRef;
 use jiff::civil::Date;
+use lockstep_record::SessionName;
+use lockstep_wire::ouch::outbound::FirmSession;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
@@ -41,6 +43,18 @@ pub struct Gap {
     /// 0 if the gap reaches back to the key's first order.
     pub from_ns: u64,
     pub to_ns: u64,
+}
+
+/// The sessions of a read-only key's firm, as the venue has listed them at one point of its log.
+#[derive(Clone, Debug)]
+pub struct Firm {
+    pub sessions: Vec<FirmSession>,
+    /// The current trading session.
+    pub session_name: [u8; 10],
+    /// The trading day, as YYYYMMDD.
+    pub date: u32,
+    /// The time of the list. Each batch of the log has a later time than the one before.
+    pub time_ns: u64,
 }
 
 /// What a history knows besides its rows. It is stored with each batch.
@@ -141,6 +155,40 @@ impl Progress {
     /// Whether messages were skipped, and no restatement has shown yet whether that is a gap.
     pub fn is_skipping(&self) -> bool {
         self.skip.is_some()
+    }
+
+    /// Whether the history is that of `owner`, and no row of it can be void on the timeline of `session_name`.
+    pub fn is_valid_for(&self, owner: Owner, session_name: &[u8; 10]) -> bool {
+        let timeline = |name: &[u8; 10]| SessionName::parse(name).map(|name| name.timeline);
+        self.owner == owner && self.position.is_some_and(|it| timeline(&it.session_name) == timeline(session_name))
+    }
+
+    /// The time from which the history may lack orders or fills, when the venue reports `listed` on the day `date`.
+    /// `None` if it has them all. `has_live_orders` refers to the history.
+    pub fn missing_since(
+        &self,
+        listed: &FirmSession,
+        session_name: [u8; 10],
+        date: u32,
+        has_live_orders: bool,
+    ) -> Option<u64> {
+        // A trade of the previous day can still be broken.
+        let may_hide_break = self.breakable_day.is_some_and(|day| self.day_count <= day + 1);
+        let since_ns =
+            if may_hide_break { self.midnight.saturating_sub(DAY_NS) } else { self.time_ns.saturating_add(1) };
+        if let Some(skip) = &self.skip {
+            return Some(skip.from_ns.min(since_ns));
+        }
+        let Some(position) = self.position.filter(|it| it.session_name == session_name) else { return Some(since_ns) };
+        let days = utc_midnight(date).saturating_sub(utc_midnight(self.date)) / DAY_NS;
+        let lacks_only_rolls = position.number + MESSAGES_PER_ROLL * days == listed.next_number;
+        let has_no_new_order = self.last_user_ref == listed.next_user_ref_num.wrapping_sub(1);
+        let is_idle = has_no_new_order && !has_live_orders && listed.open_orders == 0;
+        // A roll can skip dates, so after several days two executions could be taken for one.
+        let is_complete = position.number >= listed.next_number
+            || lacks_only_rolls && (days == 1 || is_idle)
+            || is_idle && !may_hide_break;
+        if is_complete { None } else { Some(since_ns) }
     }
 
     /// Begins a skip, or extends the one that no restatement has ended yet.

@@ -5,7 +5,7 @@ use crate::messages::Response;
 use crate::request::RequestError;
 use crate::rest::{Failure, bad_request};
 use crate::trading::active_key::ActiveKey;
-use crate::trading::keys::Credentials;
+use crate::trading::keys::{Credentials, KeyKind};
 use crate::trading::request::UserRequest;
 use crate::trading::service::Service;
 use crate::trading::session::Phase;
@@ -73,6 +73,10 @@ impl Client {
         let active_key = self.service.admit(credentials, &[SIGNED], self.socket.peer)?;
         if self.active_key.as_ref().is_some_and(|own| !Arc::ptr_eq(own, &active_key)) {
             return Err(bad_request("this connection has another key; open one for each".to_owned()));
+        }
+        if active_key.kind == KeyKind::ReadOnly {
+            let why = "the channel `user` has only a key's own orders; with a read-only key, get /orders and /fills";
+            return Err(bad_request(why.to_owned()));
         }
         if request.product_ids.is_empty() {
             return Err(bad_request(RequestError::NoProduct.to_string()));

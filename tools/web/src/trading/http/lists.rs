@@ -18,6 +18,8 @@ use std::ops::RangeInclusive;
 
 /// The highest `limit` of a page, as at Coinbase.
 const LIMIT_MAX: usize = 1_000;
+/// The most open orders on a read-only key's page. One key can have as many.
+const FIRM_OPEN_ORDERS_MAX: usize = 100_000;
 const SECOND_NS: u64 = 1_000_000_000;
 
 pub type Parameters = Result<Query<Vec<(String, String)>>, QueryRejection>;
@@ -55,11 +57,18 @@ pub async fn orders(parameters: Parameters, Signed { operation, .. }: Signed) ->
     };
     // Clients that do not page expect all open orders.
     if !filter.has_limit && statuses != Statuses::Done {
-        filter.page.limit += operation.read(|session| Ok(session.history.live_count())).await?;
+        filter.page.limit += if !operation.reads_firm() {
+            operation.read(|session| Ok(session.history.live_count())).await?
+        } else if statuses == Statuses::Open {
+            FIRM_OPEN_ORDERS_MAX - LIMIT_MAX
+        } else {
+            0
+        };
     }
     let list = List::Orders(statuses);
     let page = continued(list, &filter.page, &operation).await?;
-    let from_memory = if statuses == Statuses::Open { open_orders(&page, &operation).await? } else { None };
+    let is_in_memory = statuses == Statuses::Open && !operation.reads_firm();
+    let from_memory = if is_in_memory { open_orders(&page, &operation).await? } else { None };
     let listed = match from_memory {
         Some(orders) => Listed::orders(&orders, None)?,
         None => {
@@ -103,8 +112,12 @@ async fn continued(list: List, page: &Page, operation: &Operation) -> Result<Pag
 async fn open_orders(page: &Page, operation: &Operation) -> Result<Option<Vec<Order>>, Failure> {
     let orders = operation.read(|session| {
         let live = session.history.live_orders().map(Ok::<_, Infallible>);
-        let all = |_: &Order| true;
-        let Ok(orders) = if page.is_ascending() { page.take(live, all) } else { page.take(live.rev(), all) };
+        let all = |_: &&Order| true;
+        let Ok(orders) = if page.is_ascending() {
+            page.take::<Order, _, _>(live, all)
+        } else {
+            page.take::<Order, _, _>(live.rev(), all)
+        };
         Ok(Vec::from_iter(orders.into_iter().cloned()))
     });
     let orders = orders.await?;

@@ -199,7 +199,7 @@ fn edit_table<K: Key + 'static>(
 fn unless_gap<T>(result: Result<Vec<T>, QueryError>) -> Result<Vec<T>, Error> {
     match result {
         Ok(rows) => Ok(rows),
-        Err(QueryError::Gap(_)) => Ok(Vec::new()),
+        Err(QueryError::Gap(_) | QueryError::Behind { .. }) => Ok(Vec::new()),
         Err(QueryError::Database(error)) => Err(error),
     }
 }

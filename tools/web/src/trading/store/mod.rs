@@ -4,6 +4,7 @@
 //! ```text
 //! worker      the thread: opens the file, commits, and sets a damaged file aside
 //! queries     pages, single orders, and the gaps that they reach into; `paging` continues a page by time
+//! sources     whose rows a query reads, and whether each of those keys has caught up
 //! retention   expiry and the size limit
 //! tables      batches, checkpoints and rolling back; `rows` is one table with its index
 //! listings    the instrument of each product id in the rows, which follow its renames
@@ -21,6 +22,7 @@ mod paging;
 mod queries;
 mod retention;
 mod rows;
+mod sources;
 mod stored;
 mod tables;
 #[cfg(test)]
@@ -34,7 +36,7 @@ pub use rows::Row;
 pub use tables::StoredKey;
 pub use worker::{Settings, open_lock_file};
 
-use super::history::{Batch, Gap, History, Owner, Progress};
+use super::history::{Batch, Firm, History, Owner, Progress};
 use super::metrics::HistoryMetrics;
 use super::products::Products;
 use crate::limits::Now;
@@ -183,23 +185,26 @@ impl Lease {
         }
     }
 
-    /// Submits a query. The receiver fails if the lease ends first.
+    /// Submits a query of the key's rows, or of those of `firm`. The receiver fails if the lease ends first.
     pub fn query<T: Send + 'static>(
         &self,
         permit: OwnedSemaphorePermit,
         products: Arc<Products>,
+        firm: Option<Firm>,
         query: impl FnOnce(&Reader<'_, '_>) -> Result<T, QueryError> + Send + 'static,
-    ) -> oneshot::Receiver<Result<T, Gap>> {
+    ) -> oneshot::Receiver<Result<T, QueryError>> {
         let session = self.owner.session_id;
         let now_ns = Now::read().unix_ns;
         let horizon_ns = self.store.shared.settings.horizon_ns(now_ns);
         self.submit(move |tables| {
             let _permit = permit;
-            let reader = Reader::new(tables, session, products, now_ns, horizon_ns)?;
+            let reader = match &firm {
+                Some(firm) => Reader::of_firm(tables, firm, products, now_ns, horizon_ns)?,
+                None => Reader::new(tables, session, products, now_ns, horizon_ns)?,
+            };
             match query(&reader) {
-                Ok(result) => Ok(Ok(result)),
-                Err(QueryError::Gap(gap)) => Ok(Err(gap)),
                 Err(QueryError::Database(error)) => Err(error),
+                result => Ok(result),
             }
         })
     }

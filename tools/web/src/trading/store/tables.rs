@@ -49,6 +49,9 @@ impl Stored for Broken {
     }
 }
 
+/// The trading session, the key's next UserRefNum, and the `message_count` of its history.
+type ClosedState = ([u8; 10], u32, u64);
+
 /// How far the file has a key's history.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StoredKey {
@@ -73,6 +76,8 @@ pub struct Tables<'t> {
     progress: Table<'t, u32, &'static [u8]>,
     /// Where each key's last pages were cut, when a process last stopped.
     pub(super) cuts: Table<'t, u32, &'static [u8]>,
+    /// For each revoked key that has not caught up: its state, and the time by which its orders had ended.
+    pub(super) closed: Table<'t, u32, (ClosedState, u64)>,
     stored_usage: Table<'t, u32, &'static [u8]>,
     /// A copy of `stored_usage`.
     pub(super) usage: BTreeMap<u32, Usage>,
@@ -109,6 +114,7 @@ impl<'t> Tables<'t> {
             checkpoints: transaction.open_table(TableDefinition::new("checkpoints"))?,
             progress: transaction.open_table(TableDefinition::new("progress"))?,
             cuts: transaction.open_table(TableDefinition::new("cuts"))?,
+            closed: transaction.open_table(TableDefinition::new("closed"))?,
             stored_usage,
             bytes: usage.values().map(|it| it.size.bytes).sum(),
             usage,

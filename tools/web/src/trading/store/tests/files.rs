@@ -50,7 +50,9 @@ async fn count_fills(lease: &Lease, script: &mut Script) -> Option<usize> {
         lease.write(batch);
     }
     lease
-        .query(lease.store.query_permit().await, Arc::default(), |reader| Ok(reader.fills(&EVERYTHING, None)?.len()))
+        .query(lease.store.query_permit().await, Arc::default(), None, |reader| {
+            Ok(reader.fills(&EVERYTHING, None)?.len())
+        })
         .await
         .ok()?
         .ok()

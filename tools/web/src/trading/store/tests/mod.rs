@@ -1,6 +1,7 @@
 //! Streams of a scripted venue, through a session into the database.
 
 mod files;
+mod firms;
 mod gaps;
 mod model;
 mod renames;
@@ -40,7 +41,7 @@ fn gap_of<T>(result: Result<T, QueryError>) -> Option<Gap> {
     match result {
         Ok(_) => None,
         Err(QueryError::Gap(gap)) => Some(gap),
-        Err(QueryError::Database(error)) => panic!("{error}"),
+        Err(error) => panic!("{error:?}"),
     }
 }
 

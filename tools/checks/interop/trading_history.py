@@ -4,6 +4,8 @@ Usage: trading_history.py BINARY DIRECTORY [CASE...], as root, with the Python e
 """
 
 import asyncio
+import csv
+import json
 import os
 import re
 import shutil
@@ -19,9 +21,11 @@ from functools import partial
 import ccxt
 
 from cluster import eventually, expect, run_isolated
+from public_data import blocks
 from trading_venue import MARKET, PRODUCT, SMALL, refused, run_cases
 
 GAP = 422
+TIME = r"\d{4}-[\d-]+T[\d:.]+Z"
 #: The fills of one order have the same time, and ccxt pages by time. Most of its pages of 100 end within an order.
 SWEEPS = [30, 45, 70, 55] * 11 + [270, 30]
 LOT = Decimal("0.002")
@@ -124,10 +128,16 @@ async def long_lists_are_charged_in_full(venue):
     assert seconds >= seconds_min, f"{lists} lists took {seconds:.1f} s, but the rate limit requires {seconds_min} s"
 
 
+async def follow_guide(venue, script, **variables):
+    """Runs a block of commands in the node's directory."""
+    variables["PATH"] = f"{venue.binary.parent}:{os.environ['PATH']}"
+    return await venue.run("sh", "-ec", f"cd node-1\n{script}", env=os.environ | variables)
+
+
 async def expect_gap(key, path):
     """Returns the time at which the gap ends."""
     message = (await key.get(path, status=GAP))["message"]
-    times = re.findall(r"\d{4}-[\d-]+T[\d:.]+Z", message)
+    times = re.findall(TIME, message)
     assert message.startswith("history gap") and times, message
     return max(times)
 
@@ -174,8 +184,15 @@ async def a_fill_that_expires_while_its_key_is_away_is_a_gap(venue):
     resting = await maker.order("sell", 1, 1000)
     await venue.restart_api()
     await buy(taker, "unseen")
+    find_keys, export = blocks("api-history.md", "sh")
+    assert "BOT2 (0 h)" in (absent := await follow_guide(venue, find_keys)) and "BOT1" not in absent, absent
     await expire_streams(venue, venue.open_next_day)
     await check_gap(venue, maker, resting)
+    expect(await venue.doctor("absent API keys", *venue._config(1)), None, "absent keys")
+    start, end = re.findall(TIME, (await maker.get(f"/fills?order_id={resting['id']}", status=GAP))["message"])
+    await follow_guide(venue, export, FROM=start, TO=end, KEY=maker.name)
+    with open(venue.directory / "node-1/BOT2-executions.csv") as file:
+        expect([(it["user"], it["order_reference"]) for it in csv.DictReader(file)], [("BOT2", resting["id"])], "the gap's fills")
     expect(await maker.get(f"/orders/{earlier['id']}"), earlier, "an order that ended before the gap")
     await check_history(venue, taker)
 
@@ -212,7 +229,11 @@ async def check_gap(venue, key, lost, later_fills=0):
     end = await expect_gap(key, f"/fills?order_id={lost['id']}")
     fills = await key.all(f"/fills?start_date={end}")
     expect(len(fills), 1 + later_fills, "fills after the gap")
-    await expect_gap(key, f"/fills?after={fills[-1]['trade_id']}")
+    # Regression: a page that was not full failed too.
+    response, content = await key.send("GET", "/fills")
+    expect((json.loads(content), end in response.headers["History-Gap"]), (fills, True), "the first page")
+    await expect_gap(key, f"/fills?after={response.headers['CB-AFTER']}")
+    await expect_gap(key, f"/fills?start_date={lost['created_at']}")
     # Bots take OrderNotFound for "never placed", and retry a NetworkError for ever.
     client = venue.ccxt(key.credentials)
     await refused(ccxt.ExchangeError, client.fetch_order(lost["id"]))

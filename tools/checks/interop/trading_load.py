@@ -1,5 +1,5 @@
-"""Measures the trading API: orders per second over 100 keys; its memory with 1,000 keys that each have a WebSocket; and
-with a million fills of one key, the time of a page, a restart and a rebuild. Only a wrong answer fails it, never a time.
+"""Measures the trading API: orders per second over 100 keys; its memory with 1,000 keys that each have a WebSocket; how
+long twice as many keys with an open order take to return after a restart; and with a million fills of one key, the time of a page, a restart and a rebuild. Only a wrong answer fails it, never a time.
 
 Usage: trading_load.py BINARY DIRECTORY [FILLS [KEYS]], as root, with the Python environment of trading.py. A 0 omits that part.
 ccxt is too slow for this load, so each key writes its requests to a socket, one at a time.
@@ -20,12 +20,13 @@ import time
 import uuid
 from collections import Counter
 from decimal import Decimal
+from functools import partial
 from pathlib import Path
 from socket import create_connection
 
 from lockstep_client import Orders
 
-from cluster import ORDER_PORT, PASSWORD, expect, run_isolated
+from cluster import NODES, ORDER_PORT, PASSWORD, eventually, expect, run_isolated
 from trading_venue import API, PRODUCT, Key, Venue, signature
 
 FILLS, KEYS = 1_000_000, 1000
@@ -103,6 +104,52 @@ async def measure_keys(venue, count):
     await idle
 
 
+async def measure_return(venue, count):
+    """Each key belongs to a firm of its own, and has an open order. After each restart, all of them ask for it at once."""
+    await venue.serve()
+    await eventually(lambda: venue.admin("set-reference-price", PRODUCT, "1000"))
+    admin = partial(venue.lockstep, "admin", "--yes", *venue._config(await venue.leader()))
+    keys = []
+    for number in range(count):
+        firm = "".join(chr(ord("C") + number // 20 ** place % 20) for place in range(4))
+        await admin("define", "firm", "--code", firm)
+        await admin("deposit", firm, "1000", "USD", "--id", str(number + 1))
+        keys.append(Key(venue.http, json.loads(await admin("issue-key", f"K{number}", "--firm", firm, "--json"))))
+        await keys[-1].order("buy", 1, 990)
+    expect((await venue.doctor("API key limits", *venue._config(1)))[0], "pass", "the preset's limits")
+
+    async def restart_gateway():
+        venue.gateway.kill()
+        venue.gateway.wait()
+        venue.start_gateway()
+
+    async def restart_everything():
+        await venue.stop_api()
+        await restart_gateway()
+        for node in NODES:
+            venue.kill(node)
+        assert (caches := list(Path("/dev/shm").glob("lockstep-*.logins"))), "the nodes have no login cache"
+        for cache in caches:
+            cache.unlink()
+        for node in NODES:
+            venue.start_node(node)
+        await venue.leader()
+        await venue.start_api()
+
+    async def await_return(key, began):
+        while (answer := await key.send("GET", "/orders", retries=()))[0].status == 503:
+            await asyncio.sleep(1)
+        expect((answer[0].status, len(json.loads(answer[1]))), (200, 1), f"the open orders of {key.name}")
+        return time.monotonic() - began
+
+    for name, restart in [("the API", venue.restart_api), ("the API without its history", partial(venue.restart_api, loses_history=True)),
+                          ("the gateway", restart_gateway), ("everything, without the login caches", restart_everything)]:
+        began = time.monotonic()
+        await restart()
+        seconds = await asyncio.gather(*(await_return(key, began) for key in keys))
+        print(f"{count} keys after a restart of {name}: half in {statistics.median(seconds):.1f} s, all in {max(seconds):.1f} s")
+
+
 async def sweep(venue, key, count):
     """Returns `count` orders of `key`, or a few more, with SWEEP fills each. Their maker uses OUCH, and has no history."""
     password_hash = (await venue.lockstep("admin", "hash-password", input=PASSWORD + "\n")).strip()
@@ -174,7 +221,7 @@ async def measure_history(venue, fills):
 async def run_all(binary, directory):
     sizes = [int(it) for it in sys.argv[4:]]
     fills, keys = sizes + [FILLS, KEYS][len(sizes):]
-    for name, measure, size in [("keys", measure_keys, keys), ("history", measure_history, fills)]:
+    for name, measure, size in [("keys", measure_keys, keys), ("return", measure_return, 2 * keys), ("history", measure_history, fills)]:
         if size:
             async with Venue(binary, directory / name) as venue:
                 await measure(venue, size)

@@ -19,8 +19,9 @@ from pathlib import Path
 
 import aiohttp
 import ccxt.pro as ccxt
+from lockstep_client import Orders
 
-from cluster import WAIT_SECONDS_MAX, Cluster, cluster_settings, eventually, expect, extend_grace, noon_zone
+from cluster import ORDER_PORT, WAIT_SECONDS_MAX, Cluster, cluster_settings, eventually, expect, extend_grace, noon_zone
 from market_data import passes
 from public_data import command
 
@@ -76,10 +77,10 @@ class Venue(Cluster):
     def start_gateway(self):
         self.gateway = self.start("gateway", self.binary, "gateway", "--end-with-parent", "--config", "gateway-1/gateway.toml")
 
-    async def start_api(self):
+    async def start_api(self, path="/ready"):
         words = [*command(GUIDE, "lockstep feed")[1:], f"--upstream={self.upstream}"]
         self.api = self.start(f"feed-{next(self.numbers)}", self.binary, *words, start_new_session=True)
-        await eventually(lambda: self.run("curl", "-f", f"http://{API}/ready"))
+        await eventually(lambda: self.run("curl", "-f", f"http://{API}{path}"))
 
     async def stop_api(self, how=signal.SIGTERM):
         api, self.api = self.api, None
@@ -104,11 +105,16 @@ class Venue(Cluster):
         today = datetime.strptime(str(json.loads(await self.admin("show", "day", "--json"))["date"]), "%Y%m%d")
         await self.admin("open-day", *options, "--date", f"{today + timedelta(1):%Y%m%d}")
 
-    async def issue(self, user, firm):
-        return json.loads(await self.admin("issue-key", user, "--firm", firm, "--json"))
+    async def issue(self, user, firm, *options):
+        return json.loads(await self.admin("issue-key", user, "--firm", firm, "--json", *options))
 
-    async def key(self, user, firm):
-        return Key(self.http, await self.issue(user, firm))
+    async def key(self, user, firm, *options):
+        return Key(self.http, await self.issue(user, firm, *options))
+
+    async def doctor(self, name, *options):
+        """Returns a finding's status and message, or None. Other checks fail on a host that is not tuned."""
+        report = await self.run("sh", "-c", '"$@" || true', "sh", self.binary, "doctor", "--json", *options)
+        return next(((it["status"], it["message"]) for it in json.loads(report)["findings"] if it["name"] == name), None)
 
     async def two_keys(self):
         """Funds both firms, moves PRODUCT's price band to 1000, and returns a key of each firm."""
@@ -116,6 +122,19 @@ class Venue(Cluster):
         for firm, asset in itertools.product(["ALFA", "BETA"], ["USD", "BTC", "ETH"]):
             await self.admin("deposit", firm, "100000000", asset, "--id", str(next(self.numbers)))
         return await self.key("BOT1", "ALFA"), await self.key("BOT2", "BETA")
+
+    async def enter_directly(self, key, count):
+        """Enters so many orders of `key` that do not trade, much faster than the API could. The API must be stopped."""
+        text = f"lockstep password T{key.name:<6}{key.credentials['passphrase']}"
+        mac = hmac.digest((self.directory / "trading.key").read_bytes(), text.encode(), "sha256")
+        password = "".join(chr(33 + byte % 64) for byte in mac[:10])
+        async with Orders(f"127.0.0.1:{ORDER_PORT}", key.name, password, [PRODUCT]) as orders:
+            for _ in range(count // 500):
+                refs = [orders.enter("buy", 1, PRODUCT, 900, time_in_force="ioc") for _ in range(500)]
+                async for event in orders:
+                    assert event.kind != "rejected", event
+                    if event.ref == refs[-1] and event.kind == "canceled":
+                        break
 
     def ccxt(self, credentials):
         client = ccxt.coinbaseexchange({"apiKey": credentials["key"], "secret": credentials["secret"],
@@ -153,14 +172,14 @@ class Key:
         return {"CB-ACCESS-KEY": self.name, "CB-ACCESS-PASSPHRASE": self.credentials["passphrase"], "CB-ACCESS-TIMESTAMP": now,
                 "CB-ACCESS-SIGN": signature(self.credentials, now + method + path + body)}
 
-    async def send(self, method, path, body=None):
-        """Returns the response and its bytes. It retries after 429 and 503, which execute nothing."""
+    async def send(self, method, path, body=None, retries=(429, 503)):
+        """Returns the response and its bytes. By default it retries after the statuses that execute nothing."""
         body, deadline = json.dumps(body) if body else "", time.monotonic() + WAIT_SECONDS_MAX
         while True:
             headers = self.headers(method, path, body)
             async with self.http.request(method, f"http://{API}{path}", data=body or None, headers=headers) as response:
                 content = await response.read()
-            if response.status not in (429, 503) or time.monotonic() > deadline:
+            if response.status not in retries or time.monotonic() > deadline:
                 return response, content
             await asyncio.sleep(0.02)
 

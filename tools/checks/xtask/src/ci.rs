@@ -198,6 +198,7 @@ fn interop(sh: &Shell) -> Result<()> {
     run_interop(sh, &python, "trading", &[])?;
     run_interop(sh, &python, "trading_requests", &[])?;
     run_interop(sh, &python, "trading_history", &[])?;
+    run_interop(sh, &python, "trading_growth", &[])?;
     run_interop(sh, &python, "trading_attack", &["floods"])?;
     run_interop(sh, &python, "fix", &[])?;
     run_interop(sh, &python, "gateway", &["10"])

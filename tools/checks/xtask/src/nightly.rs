@@ -88,7 +88,7 @@ const PARTS: &[Part] = &[
         Alone, Plain(upgrade::nightly)),
     part("distance", "upgrades, site switches, a promotion and a fail-back with the standby 150 ms away",
         Alone, Plain(upgrade::distance)),
-    part("trading-load", "measures the trading API with 1,000 keys, and with a million fills",
+    part("trading-load", "measures the trading API with 2,000 keys, and with a million fills",
         Alone, Plain(|sh| run_interop(sh, &interop_python(sh)?, "trading_load", &[]))),
     part("trading-attack", "measures the latency of orders while clients without a key flood the trading API",
         Alone, Plain(|sh| run_interop(sh, &interop_python(sh)?, "trading_attack", &["latency"]))),

@@ -133,4 +133,6 @@ pub mod api_key {
     pub const REVOKED: u8 = b'R';
     /// Any other session, or a key of release 0.3.0.
     pub const NONE: u8 = b'N';
+    /// Such a session, after it was revoked like a key.
+    pub const NONE_REVOKED: u8 = b'X';
 }

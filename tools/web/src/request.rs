@@ -72,7 +72,7 @@ pub enum RequestError {
     TooMany,
     #[error(
         "without a key, {whose} may have {max} pairs of channel and product beyond {SUBSCRIPTIONS_UNCOUNTED} for each \
-         connection; subscribe to less, or to `user` first"
+         connection; subscribe to less, or first to `user` with a trading key"
     )]
     TooManyWithoutKey { whose: &'static str, max: usize },
     #[error("no reference data has arrived from the venue yet; retry when GET /ready succeeds")]

@@ -50,7 +50,8 @@ impl Server {
         Self::for_feed(hub, core_count())
     }
 
-    /// Like [`Self::new`], but it leaves half of the cores to the trading API, and limits the subscriptions without a key.
+    /// Like [`Self::new`], but it leaves half of the cores to the trading API, and limits the subscriptions without a
+    /// key.
     pub fn beside_trading(hub: &SharedHub) -> io::Result<Self> {
         hub.lock().is_beside_trading = true;
         Self::for_feed(hub, core_count().div_ceil(2))

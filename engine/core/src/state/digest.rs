@@ -357,7 +357,7 @@ fn rare_event(event: &Event<'_>) -> (u64, u64) {
         }
         Event::FirmSession(s) => {
             let [a, b, c, d, e, f] = s.user;
-            let who = u64::from_le_bytes([a, b, c, d, e, f, s.api_key, 0]);
+            let who = u64::from_le_bytes([a, b, c, d, e, f, s.api_key, s.order_entry.into()]);
             let orders = u64::from(s.open_orders) << 32 | u64::from(s.next_user_ref_num);
             (24, fold([s.session.0.into(), who, orders, s.next_number]))
         }

@@ -143,10 +143,11 @@ impl fmt::Display for Message {
             }
             Message::FirmSession(s) => write!(
                 f,
-                "session {} {}, key {}, {} open, next #{}, next message {}",
+                "session {} {}, key {}, entry {}, {} open, next #{}, next message {}",
                 s.session.0,
                 text(&s.user),
                 char::from(s.api_key),
+                s.order_entry,
                 s.open_orders,
                 s.next_user_ref_num,
                 s.next_number

@@ -56,8 +56,8 @@ fn only_a_read_only_session_gets_the_list_and_only_that_of_its_own_firm() {
     driver.send(&[activate("corrections_0_5", 1)]);
     let (sessions, mark) = list(&mut driver, READER);
     let expected = [
-        "session 4 VIEW, key N, 0 open, next #1, next message 3",
-        "session 5 BOT, key Y, 2 open, next #10, next message 4",
+        "session 4 VIEW, key N, entry false, 0 open, next #1, next message 3",
+        "session 5 BOT, key Y, entry true, 2 open, next #10, next message 4",
     ];
     assert_eq!((sessions, mark), (expected.map(String::from).to_vec(), Some(RestatementMark::End)));
     for session in [7, 8] {

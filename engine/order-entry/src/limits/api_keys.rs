@@ -1,7 +1,8 @@
 //! Gives the keys of the trading API only the connections that other sessions do not need (decision 0172).
 //!
 //! **Invariant:** keys never use the last sixteenth of the connections of this node or of a gateway. That part is for
-//! new connections, which have not shown a password yet. When another session logs in there, a key loses its connection.
+//! new connections, which have not shown a password yet. When another session logs in there, a key loses its
+//! connection.
 //!
 //! A key's orders do not depend on its connection, and its history continues at its next login.
 

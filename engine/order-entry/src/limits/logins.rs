@@ -166,14 +166,20 @@ impl LoginLimits {
         }
     }
 
-    /// Returns whether no password may be hashed for `user`, if that is an API key. That takes many wrong passwords both
-    /// for this key and from this address. So neither other keys at the address nor guesses from elsewhere lock it out.
+    /// Returns whether no password may be hashed for `user`, if that is an API key. That takes many wrong passwords
+    /// both for this key and from this address. So neither other keys at the address nor guesses from elsewhere lock it
+    /// out.
     pub fn is_key_limited(&mut self, user: &[u8; 6], address: IpAddr, now_ns: u64) -> bool {
         let Some(entry) = self.users.get_mut(user) else { return false };
         entry.failures.decay(now_ns, self.failure_period_ns);
-        let address_failures_max = self.config.address_failures_max;
-        reached(entry.failures, KEY_FAILURES_MAX)
-            && reached(*self.failures(network_for_keys(address), now_ns).0, address_failures_max)
+        if !reached(entry.failures, KEY_FAILURES_MAX) {
+            return false;
+        }
+        let is_usual_address = entry.good_address == Some(network_of(address));
+        let max = self.config.address_failures_max;
+        // As in `allowance`, an address without its own entry may be limited because of others.
+        let (failures, own) = self.failures(network_for_keys(address), now_ns);
+        reached(*failures, max) && (own || !is_usual_address)
     }
 
     /// Counts a wrong password of an API key. It does not limit the other sessions at that address.

@@ -418,6 +418,8 @@ pub struct FirmSession {
     pub user: [u8; 6],
     /// One of [`api_key`](crate::ouch::api_key).
     pub api_key: u8,
+    /// Its definition permits it to enter orders.
+    pub order_entry: bool,
     /// The number of its live orders.
     pub open_orders: u32,
     /// What an Account Query on its channel 0 would return.

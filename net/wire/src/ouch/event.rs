@@ -294,23 +294,16 @@ fn encode_rare(timestamp: u64, event: &Event<'_>, out: &mut [u8]) -> usize {
                 outbound::SessionTerms { timestamp, session_id: session.0, firm, partition, timeline, date, midnight };
             Options::after(message.write_fields(out), out).finish()
         }
-        Event::FirmSession(&event::FirmSession {
-            session,
-            user,
-            api_key,
-            open_orders,
-            next_user_ref_num,
-            next_number,
-        }) => {
-            let session_id = session.0;
+        Event::FirmSession(listed) => {
             let message = outbound::FirmSession {
                 timestamp,
-                session_id,
-                user,
-                api_key,
-                open_orders,
-                next_user_ref_num,
-                next_number,
+                session_id: listed.session.0,
+                user: listed.user,
+                api_key: listed.api_key,
+                order_entry: if listed.order_entry { flag::YES } else { flag::NO },
+                open_orders: listed.open_orders,
+                next_user_ref_num: listed.next_user_ref_num,
+                next_number: listed.next_number,
             };
             Options::after(message.write_fields(out), out).finish()
         }

@@ -259,17 +259,19 @@ messages! {
 
     /// `W`: how far a session of the same firm has come. A venue extension, sent only after an Account Query with
     /// OpenOrders = `W`.
-    FirmSession / FirmSessionView = b'W', 38 bytes, Always appendage {
+    FirmSession / FirmSessionView = b'W', 39 bytes, Always appendage {
         1 timestamp: u64,
         9 session_id: u32,
         13 user: [u8; 6],
-        /// `Y` a key of the trading API, `R` a revoked one, `N` any other session.
+        /// `Y` a key of the trading API, `R` a revoked one, `N` any other session, `X` such a session that was revoked.
         19 api_key: u8,
-        20 open_orders: u32,
+        /// `Y` if its definition permits it to enter orders, and else `N`.
+        20 order_entry: u8,
+        21 open_orders: u32,
         /// That of its channel 0.
-        24 next_user_ref_num: u32,
+        25 next_user_ref_num: u32,
         /// The sequence number of the next message on its stream.
-        28 next_number: u64,
+        29 next_number: u64,
     }
 }
 

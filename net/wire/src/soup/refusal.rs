@@ -76,7 +76,8 @@ impl fmt::Display for RetainedSession {
     }
 }
 
-/// The text of a Debug packet that refuses or ends the connection of an API key, because other sessions have precedence.
+/// The text of a Debug packet that refuses or ends the connection of an API key, because other sessions have
+/// precedence.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct KeysFull {
     /// Whose limit it is: `node` or `gateway`.

@@ -480,11 +480,12 @@ fn firm_session() {
         session: SessionId(7),
         user: *b"BOT1  ",
         api_key: b'Y',
+        order_entry: false,
         open_orders: 2,
         next_user_ref_num: 258,
         next_number: 1 << 56,
     };
-    let expected = concat(&[b"W", &TIME, &[0, 0, 0, 7], b"BOT1  Y", &[0, 0, 0, 2, 0, 0, 1, 2, 1], &[0; 7], &[0, 0]]);
+    let expected = concat(&[b"W", &TIME, &[0, 0, 0, 7], b"BOT1  YN", &[0, 0, 0, 2, 0, 0, 1, 2, 1], &[0; 7], &[0, 0]]);
     assert_eq!(encoded(&Event::FirmSession(&listed)), expected);
 }
 

@@ -38,7 +38,7 @@ const OUTBOUND_SIZES: &[(u8, usize)] = &[
     (b'N', 50),
     (b'V', 36),
     (b'L', 55),
-    (b'W', 38),
+    (b'W', 39),
 ];
 
 /// Elements with any tag and value that fit into an appendage.

@@ -1,4 +1,5 @@
-//! Lists the keys of the trading API that should be replaced or may get a gap in their history, and gathers what `api_limits` compares.
+//! Lists the keys of the trading API that should be replaced or may get a gap in their history, and gathers what
+//! `api_limits` compares.
 //!
 //! In the log, a key of release 0.3.0 is an ordinary session. Only the API can recognise one, when it signs a request.
 
@@ -16,7 +17,8 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(3);
 const REMEDY: &str = "replace each with `lockstep admin revoke-key` and `issue-key` (docs/how-to/api-keys.md)";
 
-/// Uses whichever sources this host has: a running node, the files of the API and of its gateway, and the API's process.
+/// Uses whichever sources this host has: a running node, the files of the API and of its gateway, and the API's
+/// process.
 pub fn check(node: Option<&Config>) -> Vec<Finding> {
     let config = find_config(None).and_then(|path| trading::Config::load(&path).ok());
     let api = RunningApi::query(config.as_ref());
@@ -51,8 +53,8 @@ fn sessions_and_capacity(node: &Config) -> Option<(Vec<SessionView>, CapacityVie
     Some((client.ask(Command::ShowSessions, None).ok()?, client.ask(Command::ShowCapacity, None).ok()?))
 }
 
-/// The keys whose history has a gap if they stay away: those that are not logged in, and have open orders at the venue or
-/// in the history, or have no history although they were used.
+/// The keys whose history has a gap if they stay away: those that are not logged in, and have open orders at the venue
+/// or in the history, or have no history although they were used.
 fn absent(
     sessions: Option<&[SessionView]>,
     away_seconds: Option<&BTreeMap<String, u64>>,

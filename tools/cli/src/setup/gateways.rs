@@ -28,8 +28,8 @@ pub struct Planned {
     key: Zeroizing<[[u8; 16]; 2]>,
 }
 
-/// Plans a gateway on each of `hosts`, for the venue of the node that has `config`. It avoids the addresses `taken`, and each name
-/// that `is_used`.
+/// Plans a gateway on each of `hosts`, for the venue of the node that has `config`. It avoids the addresses `taken`,
+/// and each name that `is_used`.
 pub fn plan(
     hosts: &[Endpoint],
     config: &Config,

@@ -65,6 +65,8 @@ pub struct EarlyCancels {
     /// A session that has no history, and knows only the restated orders. It is kept between its connections, because
     /// no order is entered during a catch-up: an order that it lacks is not open.
     pub session: Option<Session>,
+    /// When the last connection of `session` has ended.
+    pub disconnected_at: Option<Instant>,
     /// The catch-up has taken so long that a cancel interrupts it.
     pub is_slow: bool,
     /// A cancel waits for `session` to connect.

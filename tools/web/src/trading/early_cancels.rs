@@ -4,8 +4,8 @@
 //! slow catch-up: the key logs in at the end of its stream, has its open orders restated, and sends the cancel. The
 //! catch-up then continues where it was.
 //!
-//! **Invariant:** only the cancel of an order that may be open interrupts a catch-up. No order is entered meanwhile, so
-//! every catch-up ends.
+//! **Invariant:** every catch-up ends. It is interrupted once for each open order at most, because the key enters none
+//! meanwhile, and otherwise for only a small part of the time.
 
 use super::active_key::{ActiveKey, EarlyCancels, REQUEST_TIMEOUT, State};
 use super::errors;
@@ -25,9 +25,12 @@ use tokio::time::{Instant, sleep, timeout_at};
 /// A catch-up is slow after this time, plus the round trips that any login takes.
 const SLOW_AFTER: Duration = Duration::from_millis(200);
 const LOGIN_ROUND_TRIPS: u32 = 4;
-/// The connection waits this long for further cancels. An interruption takes two logins, and by default the venue allows
-/// a user two in a second.
+/// The connection waits this long for further cancels. An interruption takes two logins, and by default the venue
+/// allows a user two in a second.
 const LINGER: Duration = Duration::from_secs(1);
+/// For so long after its connection, a restatement without orders still answers a cancel of all. Later, another
+/// instance may have entered some.
+const RESTATEMENT_AGE_MAX: Duration = Duration::from_secs(5);
 /// The connection ends if the venue sends nothing for this long, not even its heartbeat.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How soon a restatement that the venue has refused is requested again.
@@ -100,7 +103,8 @@ fn send_or_request_connection(active_key: &ActiveKey, early: &mut EarlyCancels, 
         if watches.is_empty() && !matches!(target, Target::All(_)) {
             return None;
         }
-        if watches.is_empty() || session.phase == Phase::Ready {
+        let is_recent = early.disconnected_at.is_some_and(|at| at.elapsed() < RESTATEMENT_AGE_MAX);
+        if session.phase == Phase::Ready || watches.is_empty() && is_recent {
             watches.iter().for_each(|watch| session.cancel(watch.id));
             early.has_sent |= !session.output.is_empty();
             return Some(Sent { watches, epoch: session.epoch, _waiting: Arc::clone(&early.waiting) });
@@ -150,6 +154,7 @@ pub async fn serve(active_key: &ActiveKey, connection: &mut Connection, products
         if let Some(session) = &mut state.early.session {
             session.handle_disconnect();
         }
+        state.early.disconnected_at = Some(Instant::now());
     });
     result
 }

@@ -170,6 +170,8 @@ impl Link<'_> {
                 Ending::Interrupted => continue,
                 Ending::Failed(error) => error.to_string(),
             };
+            // A new timeline can have restored orders.
+            self.active_key.update(|state| state.early.session = None);
             self.metrics.warn(&format_args!("key {} cannot catch up: {error}", self.key_name()));
             if attempt == CATCH_UP_ATTEMPTS {
                 let is_full = error.starts_with(KeysFull::PREFIX);

@@ -35,6 +35,8 @@ const CLIENT_PREFIX: &str = "client:";
 pub struct Operation {
     pub service: Arc<Service>,
     pub active_key: Arc<ActiveKey>,
+    /// A cancel reads at most one order from the database, so the debt of earlier lists does not apply to it.
+    is_cancel: bool,
     deadline: Instant,
 }
 
@@ -45,9 +47,9 @@ impl Drop for Operation {
 }
 
 impl Operation {
-    pub fn new(service: Arc<Service>, active_key: Arc<ActiveKey>) -> Self {
+    pub fn new(service: Arc<Service>, active_key: Arc<ActiveKey>, is_cancel: bool) -> Self {
         service.requests.fetch_add(1, Ordering::Relaxed);
-        Self { service, active_key, deadline: Instant::now() + REQUEST_TIMEOUT }
+        Self { service, active_key, is_cancel, deadline: Instant::now() + REQUEST_TIMEOUT }
     }
 
     /// Reads the session, once it is current.
@@ -75,7 +77,7 @@ impl Operation {
         let _turn = timeout_at(self.deadline, self.active_key.querying.lock())
             .await
             .map_err(|_| errors::history_unavailable())?;
-        if self.active_key.lock().requests.is_in_debt(Now::read().monotonic_ns) {
+        if !self.is_cancel && self.active_key.lock().requests.is_in_debt(Now::read().monotonic_ns) {
             return Err(errors::rate_limited("this key's earlier lists are not paid yet"));
         }
         let store = &self.service.venue.store;

@@ -346,7 +346,8 @@ fn repeated_subscriptions_cannot_keep_the_hub_building_snapshots() {
     assert_eq!(other.read_types(), ["subscriptions", "snapshot"]);
 }
 
-/// Regression: one address subscribed 1,900 connections to the heartbeats of 500 products, and delayed every key's fills.
+/// Regression: one address subscribed 1,900 connections to the heartbeats of 500 products, and delayed every key's
+/// fills.
 #[test]
 fn beside_the_trading_api_many_subscriptions_need_a_key() {
     let ids = Vec::from_iter((1..=544).map(|number| format!("P{number}-USD")));

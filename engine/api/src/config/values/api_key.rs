@@ -72,11 +72,11 @@ mod tests {
 
     #[test]
     fn the_state_machine_reads_the_same_marks() {
-        use lockstep_record::ouch::api_key::{NONE, REVOKED, VALID};
+        use lockstep_record::ouch::api_key::{NONE, NONE_REVOKED, REVOKED, VALID};
         let password = Password::new("secret").unwrap();
         let plain = super::super::password::hash_password(&password, HashCost::CHEAP).unwrap();
         assert_eq!(parse_hash(&plain).unwrap().api_key(), NONE);
-        assert_eq!(revoked_hash(None).api_key(), REVOKED);
+        assert_eq!(revoked_hash(None).api_key(), NONE_REVOKED);
         // The fingerprint's first two bits are in the same letter as the end of the prefix.
         for master_key in [0x00, 0x40, 0x80, 0xff].map(|byte| [byte; 6]) {
             assert_eq!(parse_hash(&hash(&password, master_key).unwrap()).unwrap().api_key(), VALID);

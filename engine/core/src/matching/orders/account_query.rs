@@ -114,6 +114,7 @@ impl StateMachine {
                 session: id,
                 user: session.user,
                 api_key: session.password.api_key(),
+                order_entry: session.order_entry,
                 open_orders: session.open_orders,
                 next_user_ref_num: self.next_number(owner(id, 0)),
                 next_number: session.next_outbound,

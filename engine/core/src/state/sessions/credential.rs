@@ -7,6 +7,9 @@ use lockstep_record::{Sequence, SessionId};
 /// Maximum length of a PHC string in bytes. The default parameters need 97.
 pub const PASSWORD_HASH_MAX: usize = 192;
 
+/// The end of a PHC string whose output is 32 zeros.
+const ZERO_OUTPUT: &[u8] = b"$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
+
 /// A password hash as a PHC string, or none. It has no `Display`, and `Debug` omits the value.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct PasswordHash {
@@ -31,17 +34,17 @@ impl PasswordHash {
         self.length != 0
     }
 
-    /// One of [`api_key`]. The hash of a key has the parameter `keyid`, whose value begins with `LK` in Base64. Once the
-    /// key is revoked, the hash's output is all zeros (decision 0148).
+    /// One of [`api_key`]. The hash of a key has the parameter `keyid`: `LK` and its master key's fingerprint, in
+    /// Base64. Another session gets `LK` alone when it is revoked. A revoked hash's output is all zeros (decision
+    /// 0148).
     pub fn api_key(&self) -> u8 {
-        let is_mark = |parameter: &[u8]| matches!(parameter.strip_prefix(b"keyid=TE"), Some([b's'..=b'v', ..]));
-        let Some(parameters) = self.expose().split(|byte| *byte == b'$').nth(3) else { return api_key::NONE };
-        if !parameters.split(|byte| *byte == b',').any(is_mark) {
-            api_key::NONE
-        } else if self.expose().ends_with(&[b'A'; 43]) {
-            api_key::REVOKED
-        } else {
-            api_key::VALID
+        let parameters = self.expose().split(|byte| *byte == b'$').nth(3).unwrap_or_default();
+        let mark = parameters.split(|byte| *byte == b',').find_map(|it| it.strip_prefix(b"keyid=TE"));
+        match mark {
+            Some(b"s") => api_key::NONE_REVOKED,
+            Some([b's'..=b'v', ..]) if self.expose().ends_with(ZERO_OUTPUT) => api_key::REVOKED,
+            Some([b's'..=b'v', ..]) => api_key::VALID,
+            _ => api_key::NONE,
         }
     }
 

@@ -9,7 +9,7 @@ mod messages;
 mod progress;
 
 pub use messages::is_start_of_day;
-pub use progress::{DAY_NS, Firm, Gap, Owner, Progress, Resumption, StreamPosition, utc_midnight};
+pub use progress::{DAY_NS, Firm, Gap, Owner, Progress, Resumption, StreamPosition, timeline, utc_midnight};
 
 use super::products::Products;
 use super::rows::{ClientId, Fill, Listing, Order, Status, UserRef};

@@ -157,10 +157,9 @@ impl Progress {
         self.skip.is_some()
     }
 
-    /// Whether the history is that of `owner`, and no row of it can be void on the timeline of `session_name`.
-    pub fn is_valid_for(&self, owner: Owner, session_name: &[u8; 10]) -> bool {
-        let timeline = |name: &[u8; 10]| SessionName::parse(name).map(|name| name.timeline);
-        self.owner == owner && self.position.is_some_and(|it| timeline(&it.session_name) == timeline(session_name))
+    /// Whether the history has messages, and none of them can be void in this trading session.
+    pub fn is_on_timeline_of(&self, session_name: &[u8; 10]) -> bool {
+        self.position.is_some_and(|position| timeline(&position.session_name) == timeline(session_name))
     }
 
     /// The time from which the history may lack orders or fills, when the venue reports `listed` on the day `date`.
@@ -356,6 +355,11 @@ impl Unattributed {
     fn moment(&self) -> Moment {
         Moment { time_ns: self.time_ns, day: self.day }
     }
+}
+
+/// The timeline of a trading session. `None` if the name is not valid.
+pub fn timeline(session_name: &[u8; 10]) -> Option<u32> {
+    SessionName::parse(session_name).map(|name| name.timeline)
 }
 
 /// The beginning of a date YYYYMMDD in UTC, in ns since the Unix epoch. 0 if that is no date.

@@ -9,7 +9,7 @@ use crate::trading::service::Service;
 use axum::Extension;
 use axum::body::{Bytes, to_bytes};
 use axum::extract::{FromRequest, Request, State};
-use axum::http::StatusCode;
+use axum::http::{Method, StatusCode};
 use axum::response::Response;
 use lockstep_service::cpu_budget::CpuBudgets;
 use lockstep_service::http::Connection;
@@ -50,7 +50,7 @@ impl FromRequest<Arc<Service>> for Signed {
         )?;
         authenticate(connection, &active_key, service)?;
         connection.moved().await;
-        Ok(Self { operation: Operation::new(Arc::clone(service), active_key), body })
+        Ok(Self { operation: Operation::new(Arc::clone(service), active_key, parts.method == Method::DELETE), body })
     }
 }
 

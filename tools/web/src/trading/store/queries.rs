@@ -1,8 +1,8 @@
 //! Queries of the rows of one key, or of a firm's keys.
 //!
 //! **Invariant:** a result is complete. If a row that the history lacks could belong to it, the query fails with that
-//! gap. Rows that have expired are not lacking. A page without a lower limit is complete as far as it goes: it ends where
-//! it reaches a gap, and the next page fails.
+//! gap. Rows that have expired are not lacking. A page without a lower limit is complete as far as it goes: it ends
+//! where it reaches a gap, and the next page fails.
 
 use super::rows::{ALL, Label, Merged, Row, Rows};
 use super::sources::{Absence, Source};
@@ -90,8 +90,8 @@ enum Needs {
 }
 
 impl Page {
-    /// Takes the page from `rows`, which are oldest first if [`Self::is_ascending`], and else newest first. Both fills of
-    /// a self-trade stay together, because they have one cursor.
+    /// Takes the page from `rows`, which are oldest first if [`Self::is_ascending`], and else newest first. Both fills
+    /// of a self-trade stay together, because they have one cursor.
     pub fn take<R: Row, T: Borrow<R>, E>(
         &self,
         rows: impl Iterator<Item = Result<T, E>>,
@@ -255,13 +255,19 @@ impl<'a, 't> Reader<'a, 't> {
             sources.push(source);
             opened.push(rows.scan(session, label, keys)?);
         }
-        Ok(Merged::new(opened, is_ascending)?.map(move |item| {
+        let found = Merged::new(opened, is_ascending)?.map(move |item| {
             let (index, mut row) = item?;
             if let Some(listing) = row.listing_mut() {
                 self.tables.listings.rename(listing, &self.products);
             }
             Ok(Found { row, source: sources[index] })
-        }))
+        });
+        // A revoked key's orders have ended by the end of its gap, and expire like others. No later row records that.
+        let has_expired = |found: &Found<'_, R>| {
+            found.row.is_live()
+                && matches!(found.source.absence, Some(Absence::Closed(gap)) if gap.to_ns < self.horizon_ns)
+        };
+        Ok(found.filter(move |found| !found.as_ref().is_ok_and(has_expired)))
     }
 
     /// Returns the rows of a page, and the period in which a missing row would have been on it. The caller must check
@@ -324,8 +330,8 @@ impl<'a, 't> Reader<'a, 't> {
         Ok(from_ns..=to_ns)
     }
 
-    /// Shortens a page to the rows after the gap that `checked` has found. It fails if there are none, or if the request
-    /// has named a start from which it expects all rows.
+    /// Shortens a page to the rows after the gap that `checked` has found. It fails if there are none, or if the
+    /// request has named a start from which it expects all rows.
     fn cut_at_gap<R: Row>(
         &self,
         rows: &mut Vec<Found<'_, R>>,
@@ -387,7 +393,12 @@ impl<'a, 't> Reader<'a, 't> {
     /// Subtracts an order's broken trades. Fails if its end may be void, or it may have changed since it was stored.
     fn verified(&self, Found { row: mut order, source }: Found<'_, Order>) -> Result<Order, QueryError> {
         match (order.done_ns(), source.absence) {
-            (Some(done_ns), _) => self.check(source.progress.in_doubt, &(done_ns..=done_ns))?,
+            (Some(done_ns), _) => {
+                // An absence begins before the key's last message if a trade of that time can have been broken.
+                let at_end = done_ns..=done_ns;
+                self.check_caught_up(source, &at_end)?;
+                self.check(source.progress.in_doubt.into_iter().chain(closed_gap(source)), &at_end)?;
+            }
             (None, Some(Absence::Open { user, since_ns })) => return Err(QueryError::Behind { user, since_ns }),
             (None, Some(Absence::Closed(gap))) => return Err(QueryError::Gap(gap)),
             (None, None) => {}
@@ -418,6 +429,9 @@ fn evicted(source: &Source, needs: Needs) -> Option<Gap> {
 
 /// The gaps of a source that are not in its [`Source::progress`].
 fn lacking_rows(source: &Source, needs: Needs) -> impl Iterator<Item = Gap> {
-    let closed = if let Some(Absence::Closed(gap)) = source.absence { Some(gap) } else { None };
-    evicted(source, needs).into_iter().chain(closed)
+    evicted(source, needs).into_iter().chain(closed_gap(source))
+}
+
+fn closed_gap(source: &Source) -> Option<Gap> {
+    if let Some(Absence::Closed(gap)) = source.absence { Some(gap) } else { None }
 }

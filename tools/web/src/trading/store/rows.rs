@@ -50,6 +50,8 @@ pub trait Row: Stored {
     fn time_ns(&self) -> u64;
     /// Whether `time_ns` is exact. Among such rows, the time never falls as the key rises.
     fn has_exact_time(&self) -> bool;
+    /// Whether it is an order that has not ended.
+    fn is_live(&self) -> bool;
     fn product_id(&self) -> Option<&str>;
     fn listing_mut(&mut self) -> Option<&mut Listing>;
     fn labels(&self) -> [Option<Label>; 3];
@@ -73,6 +75,10 @@ impl Row for Order {
 
     fn has_exact_time(&self) -> bool {
         !self.is_restated
+    }
+
+    fn is_live(&self) -> bool {
+        !self.is_done()
     }
 
     fn product_id(&self) -> Option<&str> {
@@ -108,6 +114,10 @@ impl Row for Fill {
 
     fn has_exact_time(&self) -> bool {
         true
+    }
+
+    fn is_live(&self) -> bool {
+        false
     }
 
     fn product_id(&self) -> Option<&str> {

@@ -5,7 +5,7 @@ use crate::trading::history::Firm;
 use crate::trading::script::{QUANTITY, Script};
 use crate::trading::store::tables::Tables;
 use crate::trading::store::{Page, QueryError, Reader, Statuses};
-use lockstep_record::ouch::api_key;
+use lockstep_record::ouch::{api_key, flag};
 use lockstep_translator::wire_client_id;
 use lockstep_wire::ouch::outbound::FirmSession;
 
@@ -16,6 +16,7 @@ fn listed(script: &Script, last_number: u32, open_orders: u32) -> FirmSession {
         session_id: script.owner.session_id,
         user: script.owner.user,
         api_key: api_key::VALID,
+        order_entry: flag::YES,
         open_orders,
         next_user_ref_num: last_number + 1,
         next_number: script.stream.len() as u64 + 1,
@@ -113,6 +114,8 @@ fn a_key_that_is_away_hides_nothing() {
             assert_eq!(is_behind(history.fills(&EVERYTHING, None)), lacks, "case {index}");
             assert_eq!(is_behind(history.orders(&EVERYTHING, Statuses::Done)), lacks, "case {index}");
             assert_eq!(is_behind(history.order(102)), lacks, "case {index}");
+            // The script's trades are not funded, so any of them can have been broken.
+            assert_eq!(is_behind(history.fills(&EVERYTHING, Some(101))), lacks, "case {index}");
             assert_eq!(is_behind(history.named_order(&wire_client_id("2"))), lacks, "case {index}");
             let open = history.orders(&EVERYTHING, Statuses::Open).ok().map(|orders| orders.len() as u32);
             assert_eq!(open, (!lacks || open_orders == 0).then_some(open_orders), "case {index}");
@@ -136,7 +139,8 @@ fn rows_of_another_user_or_timeline_are_not_read_and_an_ordinary_session_needs_n
             assert!(is_behind(history.order(101)) && is_behind(history.fills(&EVERYTHING, None)), "{firm:?}");
         }
         // The first is a key of release 0.3.0.
-        let unmarked = [1, 2].map(|session_id| FirmSession { session_id, api_key: api_key::NONE, ..key });
+        let unmarked = [(1, api_key::NONE), (2, api_key::NONE), (3, api_key::NONE_REVOKED)];
+        let unmarked = unmarked.map(|(session_id, api_key)| FirmSession { session_id, api_key, ..key });
         assert_eq!(reader(tables, &firm(&script, &unmarked)).fills(&EVERYTHING, None).unwrap().len(), 1);
     });
 }
@@ -166,5 +170,36 @@ fn a_revoked_key_leaves_a_gap_that_ends_once_it_has_no_orders() {
         let history = reader(tables, &with_revoked(&revoked, 0, &other, 13));
         assert_eq!(history.fills(&EVERYTHING, None).unwrap().len(), 1);
         assert_eq!(history.cut_by.get(), Some(gap));
+
+        // Regression: once the gap had expired, the key's last stored order failed every page.
+        let later = with_revoked(&revoked, 0, &other, 13);
+        let history = Reader::of_firm(tables, &later, other.products.clone(), later.time_ns, gap.to_ns + 1).unwrap();
+        assert!(history.orders(&EVERYTHING, Statuses::All).unwrap().iter().all(|order| order.id != 110));
+        assert!(history.order(110).unwrap().is_none());
+
+        // Regression: in a venue that closes, the gap grew with each day.
+        let key = FirmSession { next_user_ref_num: 1, ..later.sessions[0] };
+        let next_day = Firm { sessions: vec![key], session_name: *b"  20790702", time_ns: u64::MAX, ..later };
+        let Err(QueryError::Gap(same)) = reader(tables, &next_day).fills(&EVERYTHING, None) else { panic!("no gap") };
+        assert_eq!(same, gap);
+    });
+}
+
+/// Regression: in a venue that closes, a tax tool's own absence was a gap in the history of its firm.
+#[test]
+fn a_read_only_key_that_was_away_hides_nothing() {
+    with_tables(|tables| {
+        let mut script = Script::new();
+        script.return_after_trim(true, None);
+        script.log_in(0);
+        script.restate_nothing(1);
+        save(&mut script, tables);
+        for (order_entry, is_complete) in [(flag::NO, true), (flag::YES, false)] {
+            for session_name in [*b"  20790701", *b"  20790709", *b"BZX01K7Q2X"] {
+                let firm =
+                    Firm { session_name, ..firm(&script, &[FirmSession { order_entry, ..listed(&script, 0, 0) }]) };
+                assert_eq!(reader(tables, &firm).fills(&EVERYTHING, None).is_ok(), is_complete);
+            }
+        }
     });
 }

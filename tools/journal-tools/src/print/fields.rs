@@ -44,13 +44,18 @@ pub fn put_text(bytes: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-/// Like [`put_text`], for a file that may be opened in a spreadsheet. It also escapes a first character that begins a
-/// formula, and the semicolon, at which some locales begin a new cell. The backslash is escaped so that every `\xNN`
-/// stands for one byte.
+/// Like [`put_text`], for text without padding in a file that may be opened in a spreadsheet. It also escapes a first
+/// character that begins a formula, a space at either end, and the semicolon, at which some locales begin a new cell.
+/// The backslash is escaped so that every `\xNN` stands for one byte.
 pub fn put_spreadsheet_text(bytes: &[u8], out: &mut Vec<u8>) {
-    for (index, byte) in bytes.trim_ascii_spaces().iter().enumerate() {
-        let begins_formula = index == 0 && b"=+-@".contains(byte);
-        if (b' '..=b'~').contains(byte) && !begins_formula && !b";\\".contains(byte) {
+    for (index, byte) in bytes.iter().enumerate() {
+        let is_plain = match byte {
+            b'=' | b'+' | b'-' | b'@' => index != 0,
+            b' ' => index != 0 && index + 1 != bytes.len(),
+            b';' | b'\\' => false,
+            _ => byte.is_ascii_graphic(),
+        };
+        if is_plain {
             out.push(*byte);
         } else {
             // Writing to a Vec cannot fail.
@@ -59,7 +64,7 @@ pub fn put_spreadsheet_text(bytes: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-trait Padded {
+pub trait Padded {
     fn trim_ascii_spaces(&self) -> &Self;
 }
 

@@ -3,7 +3,7 @@
 
 use super::table::{Cell, ColumnType, Table, TableWriter};
 use super::{NewFile, Written};
-use crate::print::fields::put_spreadsheet_text;
+use crate::print::fields::{Padded, put_spreadsheet_text};
 use crate::print::output::Failure;
 use lockstep_runtime::notation::utc::Utc;
 use std::io::{self, Write};
@@ -31,7 +31,8 @@ impl CsvWriter {
             match (cell, column.holds) {
                 (Cell::Number(number), ColumnType::Time) => write!(text, "{}", Utc(*number))?,
                 (Cell::Number(number), _) => write!(text, "{number}")?,
-                (Cell::Wire(bytes), _) => put_spreadsheet_text(bytes, text),
+                (Cell::Wire(bytes), _) => put_spreadsheet_text(bytes.trim_ascii_spaces(), text),
+                (Cell::ClientId(bytes), _) => put_spreadsheet_text(bytes, text),
                 (cell, _) => cell.put(text),
             }
             self.csv.write_field(text)?;
@@ -90,7 +91,8 @@ mod tests {
     fn text_from_a_client_is_no_formula_and_stays_distinct() {
         let cases = [
             ("=1+1", r"\x3d1+1"),
-            ("  +1 ", r"\x2b1"),
+            ("+1", r"\x2b1"),
+            (" =1 1 ", r"\x20=1 1\x20"),
             ("-1", r"\x2d1"),
             ("@A1", r"\x40A1"),
             ("\t=1", r"\x09=1"),
@@ -103,7 +105,7 @@ mod tests {
         let mut writer = Box::new(CsvWriter::new(file, Table::Trades).unwrap());
         for (id, _) in cases {
             let mut cells = vec![Cell::Empty; Table::Trades.columns().len()];
-            cells[0] = Cell::Wire(id.as_bytes());
+            cells[0] = Cell::ClientId(id.as_bytes());
             writer.row(&cells).unwrap();
         }
         let written = std::fs::read_to_string(writer.finish().unwrap().path).unwrap();

@@ -67,6 +67,8 @@ pub enum Cell<'a> {
     Text(&'a str),
     /// Text from the wire protocol: padded with spaces, and possibly with any bytes in it.
     Wire(&'a [u8]),
+    /// A client's id of an order, without padding. Spaces at its ends are a part of it.
+    ClientId(&'a [u8]),
 }
 
 impl Cell<'_> {
@@ -74,7 +76,7 @@ impl Cell<'_> {
     pub fn put(&self, out: &mut Vec<u8>) {
         match self {
             Self::Text(text) => out.extend_from_slice(text.as_bytes()),
-            Self::Wire(bytes) => put_text(bytes, out),
+            Self::Wire(bytes) | Self::ClientId(bytes) => put_text(bytes, out),
             // Writing to a Vec cannot fail.
             Self::Decimal(decimal) => drop(write!(out, "{decimal}")),
             Self::Empty | Self::Number(_) => {}

@@ -222,7 +222,7 @@ impl AuditTrail {
             quantity.as_deref().into(),
             reason.as_str().into(),
             why.as_str().into(),
-            Cell::Wire(self.name_of(rejected)),
+            Cell::ClientId(self.name_of(rejected)),
         ];
         out.row(Table::Rejects, location, &cells);
     }

@@ -222,7 +222,7 @@ impl Rows {
         };
         let client_order_id = match event {
             Event::Rejected(e) => Some(self.audit.name_of(e)),
-            Event::Broken(e) => Some(&e.client_order_id[..]),
+            Event::Broken(e) => Some(e.client_order_id.trim_ascii_end()),
             _ => order.map(LiveOrder::name),
         };
         let life = order.map(|o| o.life).filter(|life| *life < LIFE_BEFORE);
@@ -256,7 +256,7 @@ impl Rows {
             order.map(|o| &o.capacity).into(),
             reason,
             match_number.into(),
-            client_order_id.map(Cell::Wire).into(),
+            client_order_id.map(Cell::ClientId).into(),
         ];
         self.out.row(Table::Orders, &self.location, &cells);
     }
@@ -280,7 +280,7 @@ impl Rows {
             quantity_cell(executed.quantity, order),
             (&executed.liquidity).into(),
             quantity_cell(order.open, order),
-            Cell::Wire(order.name()),
+            Cell::ClientId(order.name()),
             self.broken.get(&executed.match_number.0).copied().into(),
             fee.map(|it| amount_cell(it.fee.0.cast_signed())).into(),
             fee.map(|it| it.asset.as_str()).into(),

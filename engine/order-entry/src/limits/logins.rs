@@ -93,12 +93,6 @@ fn reached(tally: Tally, max: u32) -> bool {
     max != 0 && tally.count >= max
 }
 
-/// The entry of the address table that counts the failures of API keys. The complement of a network that is in use is
-/// no such network.
-fn network_for_keys(address: IpAddr) -> u64 {
-    !network_of(address)
-}
-
 impl LoginLimits {
     /// `users_max` is the number of users for which memory is allocated in advance.
     pub fn new(config: LoginsConfig, users_max: usize, hash: KeyedHash) -> Self {
@@ -162,36 +156,31 @@ impl LoginLimits {
     pub fn record_failure(&mut self, user: &[u8; 6], against_user: bool, address: IpAddr, now_ns: u64) {
         self.failures(network_of(address), now_ns).0.add(now_ns);
         if against_user {
-            self.record_user_failure(user, now_ns);
+            let entry = self.users.entry(*user).or_default();
+            entry.failures.decay(now_ns, self.failure_period_ns);
+            entry.failures.add(now_ns);
         }
     }
 
-    /// Returns whether no password may be hashed for `user`, if that is an API key. That takes many wrong passwords
-    /// both for this key and from this address. So neither other keys at the address nor guesses from elsewhere lock it
-    /// out.
+    /// Returns whether no password may be hashed for `user`, if that is an API key. Only the wrong passwords for this
+    /// key from this address count, so neither other keys at the address nor guesses from elsewhere lock it out.
     pub fn is_key_limited(&mut self, user: &[u8; 6], address: IpAddr, now_ns: u64) -> bool {
-        let Some(entry) = self.users.get_mut(user) else { return false };
-        entry.failures.decay(now_ns, self.failure_period_ns);
-        if !reached(entry.failures, KEY_FAILURES_MAX) {
-            return false;
-        }
-        let is_usual_address = entry.good_address == Some(network_of(address));
-        let max = self.config.address_failures_max;
+        let is_usual_address =
+            self.users.get(user).is_some_and(|entry| entry.good_address == Some(network_of(address)));
+        let max = self.config.address_failures_max.min(KEY_FAILURES_MAX);
         // As in `allowance`, an address without its own entry may be limited because of others.
-        let (failures, own) = self.failures(network_for_keys(address), now_ns);
+        let (failures, own) = self.failures(self.key_at(user, address), now_ns);
         reached(*failures, max) && (own || !is_usual_address)
     }
 
-    /// Counts a wrong password of an API key. It does not limit the other sessions at that address.
+    /// Counts a wrong password of an API key.
     pub fn record_key_failure(&mut self, user: &[u8; 6], address: IpAddr, now_ns: u64) {
-        self.failures(network_for_keys(address), now_ns).0.add(now_ns);
-        self.record_user_failure(user, now_ns);
+        self.failures(self.key_at(user, address), now_ns).0.add(now_ns);
     }
 
-    fn record_user_failure(&mut self, user: &[u8; 6], now_ns: u64) {
-        let entry = self.users.entry(*user).or_default();
-        entry.failures.decay(now_ns, self.failure_period_ns);
-        entry.failures.add(now_ns);
+    /// What stands for a key at an address in the table of addresses.
+    fn key_at(&self, &[a, b, c, d, e, f]: &[u8; 6], address: IpAddr) -> u64 {
+        network_of(address) ^ self.hash.of(u64::from_le_bytes([a, b, c, d, e, f, 0, 0]))
     }
 
     /// Counts a correct password.
@@ -269,13 +258,14 @@ mod tests {
     #[test]
     fn an_api_key_is_limited_only_where_its_own_password_is_guessed() {
         let mut limits = limits();
-        for _ in 0..KEY_FAILURES_MAX {
+        for _ in 0..5 {
             assert!(!limits.is_key_limited(&ALICE, v4(1), SECOND));
             limits.record_key_failure(&ALICE, v4(1), SECOND);
         }
         assert!(limits.is_key_limited(&ALICE, v4(1), SECOND));
         assert!(!limits.is_key_limited(&ALICE, v4(2), SECOND), "another address");
-        limits.record_key_failure(&BOB, v4(1), SECOND);
+        // Regression: these guesses from elsewhere, together with ALICE's failures, locked BOB out at home.
+        (0..50).for_each(|_| limits.record_key_failure(&BOB, v4(2), SECOND));
         assert!(!limits.is_key_limited(&BOB, v4(1), SECOND), "another key");
         assert!(limits.allows(b"CAROL ", v4(1), SECOND), "an ordinary session");
         assert!(!limits.is_key_limited(&ALICE, v4(1), 2 * SECOND), "one has decayed");

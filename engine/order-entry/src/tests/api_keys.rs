@@ -69,7 +69,7 @@ fn revoked_and_replaced_keys_lock_nobody_out_and_guesses_stay_limited() {
     for _ in 0..200 {
         assert_eq!(harness.try_login(0, "K0", "old").unwrap_err(), REJECTED);
     }
-    assert_eq!(harness.order_entry.counters.hashed.get(), u64::from(LoginsConfig::default().address_failures_max));
+    assert_eq!(harness.order_entry.counters.hashed.get(), 10);
     assert_eq!(harness.try_login(0, "K0", "secret").unwrap_err(), REJECTED, "a further guess is not checked");
     harness.try_login(1, "K1", "old").unwrap_err();
     harness.try_login(1, "K1", "secret").unwrap();

@@ -66,7 +66,7 @@ fn rows_follow_a_new_symbol_and_stay_behind_when_another_instrument_takes_it() {
 
 /// Release 0.4.0 has stored no instrument, and the pair may have been renamed before the upgrade.
 #[test]
-fn rows_without_an_instrument_follow_their_symbol_only_in_a_funded_pair() {
+fn ended_rows_without_an_instrument_follow_only_a_funded_pair() {
     for is_funded in [false, true] {
         with_tables(|tables| {
             let mut script = Script::new();
@@ -84,6 +84,42 @@ fn rows_without_an_instrument_follow_their_symbol_only_in_a_funded_pair() {
             script.restate(3, &[(2, 102, 0)]);
             script.execute(2, 10);
             assert_eq!(listed(&mut script, tables, "XBT-USD"), if is_funded { &[102, 101][..] } else { &[102] });
+        });
+    }
+}
+
+/// Regression: each pair got the other's earlier fills.
+#[test]
+fn rows_stay_with_their_pair_when_two_swap_their_symbols() {
+    for knows_instruments in [false, true] {
+        with_tables(|tables| {
+            let mut script = Script::new();
+            script.redefine(|all| {
+                all.iter_mut().for_each(|it| it.instrument = it.instrument.filter(|_| knows_instruments))
+            });
+            trade(&mut script, 1);
+            save(&mut script, tables);
+            script.redefine(|all| {
+                all.sort_by_key(|it| it.symbol);
+                let [first, second] = [all[0].clone(), all[1].clone()];
+                all[0] = Product {
+                    id: second.id.clone(),
+                    symbol: second.symbol,
+                    instrument: Some(1),
+                    fee_rates: Some([0, 0]),
+                    ..first.clone()
+                };
+                all[1] = Product {
+                    id: first.id,
+                    symbol: first.symbol,
+                    instrument: Some(2),
+                    fee_rates: Some([0, 0]),
+                    ..second
+                };
+            });
+            tables.identify_listings(1, &script.products).unwrap();
+            trade(&mut script, 2);
+            assert_eq!(["ETH-USD", "BTC-USD"].map(|id| listed(&mut script, tables, id)), [[101], [102]]);
         });
     }
 }

@@ -86,7 +86,8 @@ impl CatchUp<'_> {
             match connection {
                 Some(connection) => {
                     named = self.read_to_end(connection).await?;
-                    lacks_sessions = false;
+                    // A session from before the key was defined has no message that could date the next one's.
+                    lacks_sessions = self.progress().position.is_none();
                 }
                 None if retained.contains(&next.session_name) && !self.is_last_attempt => {
                     return Err(io::Error::other("the venue cannot serve a session that it retains"));

@@ -17,7 +17,7 @@ use lockstep_wire::soup::{CLIENT_HEARTBEAT, KeysFull, ServerInput};
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
@@ -43,6 +43,11 @@ pub struct Venue {
     pub store: Store,
     /// The number of active keys whose last login was not authorized.
     pub revoked_count: AtomicUsize,
+    /// The last login has found no connection left for keys.
+    pub is_full: AtomicBool,
+    /// Held during a login while `is_full`. Many logins at once would take the connections that are kept free for those
+    /// of other sessions.
+    pub login_turn: tokio::sync::Mutex<()>,
 }
 
 pub struct Link<'a> {
@@ -184,10 +189,16 @@ impl Link<'_> {
 
     /// Opens the first connection, through any gateway.
     async fn log_in<'a>(&'a self, products: &'a Arc<Products>) -> Result<FirstLogin<'a>, Failure> {
+        let Venue { is_full, login_turn, .. } = self.venue;
+        let turn = if is_full.load(Ordering::Relaxed) { Some(login_turn.lock().await) } else { None };
+        let _turn = turn.filter(|_| is_full.load(Ordering::Relaxed));
         let client = self.active_key.lock().client;
         let warn = |error: &LoginError| self.metrics.warn(error);
         let result = self.venue.gateways.try_each(client, LOGIN_TIMEOUT, |route| self.attempt(route, products), warn);
-        result.await.inspect_err(warn).unwrap_or_else(|_| Err(errors::not_sent("the venue is not available")))
+        let result =
+            result.await.inspect_err(warn).unwrap_or_else(|_| Err(errors::not_sent("the venue is not available")));
+        is_full.store(result.as_ref().is_err_and(|why| why.1.contains(KeysFull::PREFIX)), Ordering::Relaxed);
+        result
     }
 
     async fn cancel_early(&self, first: &mut FirstLogin<'_>) -> io::Result<()> {

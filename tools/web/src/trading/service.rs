@@ -20,7 +20,7 @@ use lockstep_translator::login::{Gateways, Principal};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -70,6 +70,8 @@ impl Service {
                 products: ProductCache::new(hub),
                 store,
                 revoked_count: AtomicUsize::new(0),
+                is_full: AtomicBool::new(false),
+                login_turn: Default::default(),
             },
             config,
             memory,

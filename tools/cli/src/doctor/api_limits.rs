@@ -51,7 +51,9 @@ impl KeyLimits<'_> {
         let is_enough = limits.iter().all(|(_, is_enough)| *is_enough);
         limits.retain(|limit| limit.1 == is_enough);
         let texts = Vec::from_iter(limits.into_iter().map(|(text, _)| text)).join(", ");
-        let wanted = format!("{keys} keys ({source}) and {others} other sessions");
+        // A gateway's host does not know the other sessions.
+        let others = if self.node.is_some() { format!(" and {others} other sessions") } else { String::new() };
+        let wanted = format!("{keys} keys ({source}){others}");
         if is_enough {
             return Some(Finding::pass(NAME, format!("{wanted} fit: {texts}")));
         }

@@ -225,9 +225,11 @@ fn a_key_trades_only_with_others_and_a_read_only_key_not_at_all() {
     assert_eq!(site.session("BOT1")["limits"]["open_orders_max"], 7);
 
     assert_eq!([site.buy(&reader), site.request(&reader, "DELETE", "/orders", "").0], [403; 2]);
-    for path in ["/accounts", "/orders"] {
-        assert_eq!(site.request(&reader, "GET", path, "").0, 200, "{path}");
-    }
+    assert_eq!(site.request(&reader, "GET", "/accounts", "").0, 200);
+    let (status, refusal) = site.request(&reader, "GET", "/orders", "");
+    assert!(status == 422 && refusal.contains("corrections_0_5"), "{refusal}");
+    site.shell("for release in 4 5; do lockstep feature activate corrections_0_$release=on --yes; done");
+    assert_eq!(site.request(&reader, "GET", "/orders", "").0, 200);
     let (_, fills) = site.request(&reader, "GET", "/fills?product_id=AAPL-XXX", "");
     assert_eq!(fills.matches("trade_id").count(), 1, "{fills}");
     stop(api);

@@ -56,11 +56,13 @@ lockstep admin show firms | grep L003 && exit 1"#;
 /// Regression: it filled all firm ids before it failed, and said that a venue without order entry was ready.
 #[test]
 fn a_venue_without_room_or_order_entry_is_left_unchanged() {
-    let script = r#"lockstep admin prepare-load --yes --sessions 255 2>&1 && exit 1
+    let script = r#"printf '[[firm]]\ncode = "%04X"\n' $(seq 3840) > firms.toml
+lockstep admin apply firms.toml --yes > /dev/null
+lockstep admin prepare-load --yes --sessions 255 2>&1 && exit 1
 lockstep admin disable --venue --yes
 lockstep admin prepare-load --yes 2>&1 && exit 1
 lockstep admin show firms | grep L001 && exit 1"#;
-    run(&[script], &["set-capacity --firms-max 257", "takes no new orders"]);
+    run(&[script], &["set-capacity --firms-max 4097", "takes no new orders"]);
 }
 
 #[test]

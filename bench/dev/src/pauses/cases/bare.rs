@@ -3,8 +3,15 @@
 use super::definitions::raise;
 use crate::pauses::case::{Case, Start, case};
 use crate::pauses::definition::deposit;
-use crate::pauses::venue::Venue;
+use crate::pauses::order::user;
+use crate::pauses::size::Size;
+use crate::pauses::venue::{OPERATOR, Venue};
 use anyhow::{Result, ensure};
+use lockstep_api::config::definition::SessionDefinition;
+use lockstep_record::PartTag;
+use lockstep_record::command::AccountQuery;
+use lockstep_record::ouch::open_orders;
+use lockstep_wire::ouch::outbound::FirmSession;
 use serde_json::json;
 
 pub const CASES: &[Case] = &[
@@ -39,6 +46,25 @@ pub const CASES: &[Case] = &[
     })
     .starting(Start::Bare)
     .atomic("added slot"),
+    // This case must be the last, because it activates the corrections.
+    case("list the 4,096 sessions of a firm", &[], |venue| {
+        for correction in ["corrections_0_3", "corrections_0_4", "corrections_0_5"] {
+            venue.activate(correction, "on")?;
+        }
+        // The last firm has no session yet.
+        let Size { firms, sessions, .. } = venue.size;
+        let count = sessions.min(4_096);
+        let ids = sessions + 1..=sessions + count;
+        venue.admin(json!({"set_capacity": {"sessions_max": 2 * venue.machine().bounds().sessions_max}}))?;
+        let define = |id| SessionDefinition { order_entry: false, ..SessionDefinition::new(id, firms, user(id)) };
+        venue.submit(&Vec::from_iter(ids.clone().map(|id| define(id).record(OPERATOR))))?;
+        ids.into_iter().try_for_each(|id| venue.log_in(id))?;
+        venue.settle()?;
+        let options = [(PartTag::OPEN_ORDERS, vec![open_orders::FIRM_SESSIONS])];
+        venue.measure(|venue| venue.request(sessions + 1, &AccountQuery { _reserved: 0 }, &options))?;
+        venue.expect_messages(FirmSession::TYPE, count)
+    })
+    .starting(Start::Bare),
 ];
 
 /// Lists as many assets as the default capacity allows, unless an earlier case has.

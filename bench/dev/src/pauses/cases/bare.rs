@@ -8,6 +8,7 @@ use crate::pauses::size::Size;
 use crate::pauses::venue::{OPERATOR, Venue};
 use anyhow::{Result, ensure};
 use lockstep_api::config::definition::SessionDefinition;
+use lockstep_core::PasswordHash;
 use lockstep_record::PartTag;
 use lockstep_record::command::AccountQuery;
 use lockstep_record::ouch::open_orders;
@@ -56,7 +57,10 @@ pub const CASES: &[Case] = &[
         let count = sessions.min(4_096);
         let ids = sessions + 1..=sessions + count;
         venue.admin(json!({"set_capacity": {"sessions_max": 2 * venue.machine().bounds().sessions_max}}))?;
-        let define = |id| SessionDefinition { order_entry: false, ..SessionDefinition::new(id, firms, user(id)) };
+        let hash = format!("$argon2id$v=19$m=19456,t=2,p=1,keyid=TEthYmNkZWY${}${}", "s".repeat(22), "h".repeat(43));
+        let password = PasswordHash::new(hash.as_bytes()).expect("it is printable");
+        let define =
+            |id| SessionDefinition { order_entry: false, password, ..SessionDefinition::new(id, firms, user(id)) };
         venue.submit(&Vec::from_iter(ids.clone().map(|id| define(id).record(OPERATOR))))?;
         ids.into_iter().try_for_each(|id| venue.log_in(id))?;
         venue.settle()?;

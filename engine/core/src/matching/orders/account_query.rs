@@ -27,7 +27,7 @@ use lockstep_record::{FirmId, InstrumentName, PartTag, Parts, SessionId, Timesta
 /// So queries make it receive at most 10,000 orders a second on average.
 const WAIT_PER_ORDER_NS: u64 = 100_000;
 
-/// The most sessions of a firm that a query lists. That takes less than a millisecond.
+/// The most sessions of a firm that a query lists. It does so in one step (`docs/reference/pauses.md`).
 const FIRM_SESSIONS_MAX: usize = 4_096;
 
 /// The number of balances that a query gets at no cost. They take about as much space as the response to an order.
@@ -103,25 +103,31 @@ impl StateMachine {
         if count > FIRM_SESSIONS_MAX {
             return RestatementMark::UnknownFirm;
         }
-        let mut id = SessionId::NONE;
-        for _ in 0..count {
-            id = self.sessions.index.of_firm(firm, id).next().expect("they have just been counted");
-            let session = self.sessions.get(id);
-            if session.firm != firm || session.is_broker || !session.has_logged_in() {
-                continue;
+        // In groups, because a search of the index for each session would take most of the time.
+        let mut group = [SessionId::NONE; 64];
+        for done in (0..count).step_by(group.len()) {
+            let after = group[group.len() - 1];
+            group.iter_mut().zip(self.sessions.index.of_firm(firm, after)).for_each(|(place, id)| *place = id);
+            for id in group.into_iter().take(count - done) {
+                if let Some(listed) = self.firm_session(firm, id) {
+                    out.deliver(&mut self.sessions, reader, Event::FirmSession(&listed));
+                }
             }
-            let listed = FirmSession {
-                session: id,
-                user: session.user,
-                api_key: session.password.api_key(),
-                order_entry: session.order_entry,
-                open_orders: session.open_orders,
-                next_user_ref_num: self.next_number(owner(id, 0)),
-                next_number: session.next_outbound,
-            };
-            out.deliver(&mut self.sessions, reader, Event::FirmSession(&listed));
         }
         RestatementMark::End
+    }
+
+    fn firm_session(&self, firm: FirmId, id: SessionId) -> Option<FirmSession> {
+        let session = self.sessions.get(id);
+        (session.firm == firm && !session.is_broker && session.has_logged_in()).then(|| FirmSession {
+            session: id,
+            user: session.user,
+            api_key: session.password.api_key(),
+            order_entry: session.order_entry,
+            open_orders: session.open_orders,
+            next_user_ref_num: self.sessions.channel(owner(id, 0)).last.wrapping_add(1),
+            next_number: session.next_outbound,
+        })
     }
 
     fn query_balances<S: EventSink>(

@@ -5,6 +5,8 @@ of the example prometheus.yml are on the loopback device. DIRECTORY is created a
 """
 
 import asyncio
+import base64
+import hmac
 import json
 import math
 import os
@@ -72,8 +74,8 @@ warn_days = 0
 """
 
 
-def get(url):
-    request = urllib.request.Request(url, headers={"Authorization": f"Bearer {TOKEN}"})
+def get(url, headers=None):
+    request = urllib.request.Request(url, headers=headers or {"Authorization": f"Bearer {TOKEN}"})
     try:
         with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=10) as response:
             return response.read().decode()
@@ -173,8 +175,17 @@ class Site(Processes):
         await eventually(lambda: expect("LockstepInstrumentHalted" in dict(alerts()), True, "an alert for the halt"))
         await self.admin("resume", "MSFT")
 
+    async def use_api_key(self):
+        """A key has metrics only after it has logged in."""
+        key = json.loads(await self.admin("issue-key", "BOT1", "--firm", "ALFA", "--trading-api", "trading.toml", "--json"))
+        now = str(int(time.time()))
+        signature = hmac.digest(base64.b64decode(key["secret"]), f"{now}GET/orders".encode(), "sha256")
+        headers = {"CB-ACCESS-KEY": key["key"], "CB-ACCESS-PASSPHRASE": key["passphrase"], "CB-ACCESS-TIMESTAMP": now,
+                   "CB-ACCESS-SIGN": base64.b64encode(signature).decode()}
+        await eventually(lambda: get("http://127.0.0.1:9181/orders", headers))
+
     async def admin(self, *words):
-        await self.lockstep("admin", "--yes", "--timeout", "50s", *words, "--config", "node-1/venue.toml")
+        return await self.lockstep("admin", "--yes", "--timeout", "50s", *words, "--config", "node-1/venue.toml")
 
     def leader(self):
         serving = query("lockstep_node_id and lockstep_serving == 1")
@@ -196,6 +207,7 @@ async def prometheus_scrapes_a_loaded_cluster(site):
     await eventually(lambda: expect(len(query("lockstep_ready == 1")), len(HOSTS) + 1, "ready nodes and gateways"))
     await eventually(site.leader)
     await site.load()
+    await site.use_api_key()
     for traffic in ["rate(lockstep_trades_total[5s])", "rate(lockstep_order_latency_seconds_count[5s])"]:
         await eventually(lambda: expect(bool(query(f"{traffic} > 0")), True, traffic))
 

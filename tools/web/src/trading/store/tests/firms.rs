@@ -32,7 +32,7 @@ fn reader<'a, 't>(tables: &'a mut Tables<'t>, firm: &Firm) -> Reader<'a, 't> {
     Reader::of_firm(tables, firm, Script::new().products, firm.time_ns, 0).unwrap()
 }
 
-fn is_behind<T>(result: Result<T, QueryError>) -> bool {
+fn is_behind<T>(result: &Result<T, QueryError>) -> bool {
     matches!(result, Err(QueryError::Behind { .. }))
 }
 
@@ -111,12 +111,12 @@ fn a_key_that_is_away_hides_nothing() {
             script.is_away = true;
             meanwhile(&mut script);
             let history = reader(tables, &firm(&script, &[listed(&script, last_number, open_orders)]));
-            assert_eq!(is_behind(history.fills(&EVERYTHING, None)), lacks, "case {index}");
-            assert_eq!(is_behind(history.orders(&EVERYTHING, Statuses::Done)), lacks, "case {index}");
-            assert_eq!(is_behind(history.order(102)), lacks, "case {index}");
+            assert_eq!(is_behind(&history.fills(&EVERYTHING, None)), lacks, "case {index}");
+            assert_eq!(is_behind(&history.orders(&EVERYTHING, Statuses::Done)), lacks, "case {index}");
+            assert_eq!(is_behind(&history.order(102)), lacks, "case {index}");
             // The script's trades are not funded, so any of them can have been broken.
-            assert_eq!(is_behind(history.fills(&EVERYTHING, Some(101))), lacks, "case {index}");
-            assert_eq!(is_behind(history.named_order(&wire_client_id("2"))), lacks, "case {index}");
+            assert_eq!(is_behind(&history.fills(&EVERYTHING, Some(101))), lacks, "case {index}");
+            assert_eq!(is_behind(&history.named_order(&wire_client_id("2"))), lacks, "case {index}");
             let open = history.orders(&EVERYTHING, Statuses::Open).ok().map(|orders| orders.len() as u32);
             assert_eq!(open, (!lacks || open_orders == 0).then_some(open_orders), "case {index}");
         });
@@ -136,7 +136,7 @@ fn rows_of_another_user_or_timeline_are_not_read_and_an_ordinary_session_needs_n
             Firm { session_name: *b"BZX01K7Q2X", ..firm(&script, &[key]) },
         ] {
             let history = reader(tables, &firm);
-            assert!(is_behind(history.order(101)) && is_behind(history.fills(&EVERYTHING, None)), "{firm:?}");
+            assert!(is_behind(&history.order(101)) && is_behind(&history.fills(&EVERYTHING, None)), "{firm:?}");
         }
         // The first is a key of release 0.3.0.
         let unmarked = [(1, api_key::NONE), (2, api_key::NONE), (3, api_key::NONE_REVOKED)];
@@ -157,7 +157,7 @@ fn a_revoked_key_leaves_a_gap_that_ends_once_it_has_no_orders() {
             firm(other, &[key, listed(other, last_number, 1)])
         };
         save(&mut other, tables);
-        assert!(is_behind(reader(tables, &with_revoked(&revoked, 1, &other, 11)).fills(&EVERYTHING, None)));
+        assert!(is_behind(&reader(tables, &with_revoked(&revoked, 1, &other, 11)).fills(&EVERYTHING, None)));
 
         revoked.cancel(10, QUANTITY);
         let history = reader(tables, &with_revoked(&revoked, 0, &other, 11));

@@ -57,8 +57,9 @@ async def keys_leave_the_connections_that_other_sessions_need(venue):
 
 async def revoked_keys_keep_no_valid_one_out(venue):
     """Regression: they kept their places in keys_max, and their logins got the address limited."""
-    await venue.serve(*SMALL, "--set=logins.address_failures_max=2", "--set=logins.failure_period=1h", voters=1, keys_max=2)
-    for number in range(4):
+    await venue.serve(*SMALL, "--set=logins.address_failures_max=5", "--set=logins.failure_period=1h", voters=1, keys_max=2)
+    # A refused request logs in twice. So the replaced keys exceed the limit together, but none does alone.
+    for number in range(6):
         old = await venue.key(f"K{number}", "ALFA")
         await venue.admin("revoke-key", old.name)
         new = await venue.key(old.name, "ALFA") if number % 2 else None

@@ -119,7 +119,8 @@ impl Link<'_> {
         if is_revoked && !was_revoked {
             self.venue.revoked_count.fetch_add(1, Ordering::Relaxed);
         } else if was_revoked && !is_revoked {
-            self.venue.revoked_count.fetch_sub(1, Ordering::Relaxed);
+            let count = self.venue.revoked_count.fetch_sub(1, Ordering::Relaxed);
+            assert!(count > 0, "this key was counted when it was refused");
         }
     }
 

@@ -107,8 +107,10 @@ impl StateMachine {
         let mut group = [SessionId::NONE; 64];
         for done in (0..count).step_by(group.len()) {
             let after = group[group.len() - 1];
-            group.iter_mut().zip(self.sessions.index.of_firm(firm, after)).for_each(|(place, id)| *place = id);
-            for id in group.into_iter().take(count - done) {
+            let length = group.len().min(count - done);
+            let mut ids = self.sessions.index.of_firm(firm, after);
+            group[..length].fill_with(move || ids.next().expect("they have just been counted"));
+            for &id in &group[..length] {
                 if let Some(listed) = self.firm_session(firm, id) {
                     out.deliver(&mut self.sessions, reader, Event::FirmSession(&listed));
                 }

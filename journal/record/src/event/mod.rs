@@ -422,7 +422,7 @@ pub struct FirmSession {
     pub order_entry: bool,
     /// The number of its live orders.
     pub open_orders: u32,
-    /// What an Account Query on its channel 0 would return.
+    /// The last user reference number of its channel 0, plus 1.
     pub next_user_ref_num: u32,
     /// The sequence number of the next message on its stream.
     pub next_number: u64,

@@ -268,7 +268,7 @@ messages! {
         /// `Y` if its definition permits it to enter orders, and else `N`.
         20 order_entry: u8,
         21 open_orders: u32,
-        /// That of its channel 0.
+        /// The last UserRefNum of its channel 0, plus 1.
         25 next_user_ref_num: u32,
         /// The sequence number of the next message on its stream.
         29 next_number: u64,

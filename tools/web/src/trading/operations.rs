@@ -383,7 +383,7 @@ impl Operation {
     }
 }
 
-/// The ids of the orders that have ended without being filled completely.
+/// The ids of the orders that were cancelled before they were fully filled.
 fn canceled_ids(watches: &[Watch]) -> Vec<u64> {
     let ended = watches.iter().filter_map(Watch::ended);
     Vec::from_iter(ended.filter(|order| !order.unfilled().is_zero()).map(|order| order.id))

@@ -86,7 +86,7 @@ mod tests {
         assert!(written.ends_with(&expected), "{written}");
     }
 
-    /// Regression: a client's id `=HYPERLINK(…)` was a formula for whoever opened the export in a spreadsheet.
+    /// Regression: a client's id `=HYPERLINK(…)` ran as a formula in a spreadsheet (CSV injection).
     #[test]
     fn text_from_a_client_is_no_formula_and_stays_distinct() {
         let cases = [

@@ -1,7 +1,7 @@
 //! Why a source is refused. That it is refused is part of the language; the wording is not.
 
 use crate::input::{INPUTS, INPUTS_OF_VERSION_1};
-use crate::{DEPTH_MAX, FIELDS_MAX, NAME_BYTES_MAX, Number, RejectCode, SIZE_MAX, SOURCE_BYTES_MAX, Type};
+use crate::{DEPTH_MAX, FIELDS_MAX, NAME_BYTES_MAX, Number, RejectCode, SIZE_MAX, SOURCE_BYTES_MAX, Scope, Type};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -115,6 +115,8 @@ pub enum Problem {
     MissingMigration(String),
     /// A field of the upgraded rule is dropped or has another type, and has no `revert`.
     MissingRevert(String),
+    /// An operator sets this field for the wrong scope. The scope is the field's.
+    FieldScope(String, Scope),
 }
 
 impl fmt::Display for Problem {
@@ -151,6 +153,8 @@ impl fmt::Display for Problem {
             Self::UpgradesFirmState(number) => write!(f, "rule {number} has state for each firm"),
             Self::MissingMigration(name) => write!(f, "the field `{name}` has another type in the upgraded rule"),
             Self::MissingRevert(name) => write!(f, "a revert cannot restore the field `{name}` of the upgraded rule"),
+            Self::FieldScope(name, Scope::Firm) => write!(f, "`{name}` is a field of each firm"),
+            Self::FieldScope(name, Scope::Instrument) => write!(f, "`{name}` is a field of each instrument"),
         }
     }
 }
@@ -158,10 +162,13 @@ impl fmt::Display for Problem {
 impl Problem {
     /// The remedy; empty if the message says it all.
     pub fn help(&self) -> String {
-        const VERSION_2: &str = "that needs version 2 of the language: begin with `version 2`";
+        const VERSION_2: &str = "that needs version 2 of the language: begin with `rule NAME` or `version 2`";
         match self {
             Self::TooLong => "shorten its comments or names".into(),
-            Self::Empty => "to remove the rule in force, run `lockstep feature revert order_rule --default`".into(),
+            Self::Empty => {
+                "to switch a rule off, run `lockstep feature revert NAME --default`; an unnamed one is `order_rule`"
+                    .into()
+            }
             Self::Character('&' | '|' | '!') => "the boolean operators are `and`, `or` and `not`".into(),
             Self::Division => "multiply instead: write `a / b > c` as `a > b * c`, and 5 % as `* 0.05`".into(),
             Self::InvalidNumber => format!(
@@ -171,8 +178,13 @@ impl Problem {
             ),
             Self::InvalidText => "write 1 to 8 printable ASCII characters in double quotes, like \"AAPL\"".into(),
             Self::Expected(_, found) if found == "=" => "to compare, write `==`".into(),
-            Self::Expected(_, found) if found == "upgrades" => "only `version` can precede `upgrades`".into(),
-            Self::Expected(_, found) if found == "version" => "`version` must be the first statement".into(),
+            Self::Expected(_, found) if found == "upgrades" => {
+                "only `rule NAME` or `version 2` can precede `upgrades`".into()
+            }
+            Self::Expected(_, found) if found == "version" || found == "rule" => {
+                "begin with either `rule NAME` or `version 2`; a named rule has all of version 2".into()
+            }
+            Self::Expected(_, found) if found == "-" => "a name has only letters, digits and `_`".into(),
             // Only version 1 expects a statement without offering `on`.
             Self::Expected(what, found)
                 if !what.contains("`on`") && what.contains("`let`") && (found == "on" || found == "per") =>
@@ -205,7 +217,9 @@ impl Problem {
             Self::TooWide => "multiply fewer values: four prices or quantities fit, or two state fields".into(),
             Self::TooLarge | Self::TooDeep => "name a part with `let`; it is calculated once".into(),
             Self::UnknownRule(_) | Self::UnknownOldField(_) => "`lockstep rule show` lists the rules".into(),
-            Self::NoUpgrade => "begin with `upgrades N`, where N is the number of the rule in force".into(),
+            Self::NoUpgrade => {
+                "add `upgrades N` before the first `state`, where N is the number of the rule in force".into()
+            }
             Self::OutOfScope(_) => {
                 "only `migrate` reads `old.FIELD`, and no other name; `revert` reads only state fields".into()
             }

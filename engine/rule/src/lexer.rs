@@ -2,7 +2,7 @@
 
 use crate::error::{Fault, Span};
 use crate::state::{is_in_name, is_name};
-use crate::{Number, Problem};
+use crate::{Number, Problem, Type};
 use alloc::format;
 use alloc::string::String;
 
@@ -67,6 +67,17 @@ impl<'a> Lexer<'a> {
 
     pub fn word(&mut self, what: &str) -> Result<Token<'a>, Fault> {
         if self.next.kind == Kind::Word { self.take() } else { Err(self.next.instead_of(what)) }
+    }
+
+    /// The value of a state field of this type: `true`, `false`, or a number with an optional minus sign.
+    pub fn literal(&mut self, kind: Type) -> Result<Number, Fault> {
+        let sign = if kind == Type::Number && self.take_if("-")?.is_some() { -1 } else { 1 };
+        let token = self.take()?;
+        match (kind, token.kind, token.text) {
+            (Type::Number, Kind::Number(number), _) => Ok(Number::trimmed(sign * number.units(), number.places())),
+            (Type::Bool, _, "true" | "false") => Ok((token.text == "true").into()),
+            _ => Err(token.instead_of(if kind == Type::Bool { "`true` or `false`" } else { "a number" })),
+        }
     }
 }
 

@@ -11,6 +11,7 @@
 
 extern crate alloc;
 
+mod assignment;
 mod bank;
 mod error;
 mod expression;
@@ -43,7 +44,10 @@ pub enum Version {
     One = 1,
     /// Adds inputs, state for each firm, and updates at a trade and at a new day (decision 0137).
     Two = 2,
+    /// Version 2 with a name. Its source begins with `rule NAME` instead of `version 2` (decision 0175).
+    Three = 3,
 }
+
 /// The longest source, in bytes.
 pub const SOURCE_BYTES_MAX: usize = 3584;
 /// The most operations and literals of a rule, including its migrations. Each `reject` is an operation.
@@ -59,6 +63,7 @@ pub const NAME_BYTES_MAX: usize = 32;
 #[derive(Clone, Debug)]
 pub struct Rule {
     source: String,
+    name: Option<String>,
     version: Version,
     schemas: Schemas,
     initial_states: [State; 2],
@@ -89,12 +94,22 @@ impl Rule {
         }
         let mut tokens = lexer::Lexer::new(&self.source).ok()?;
         if self.version != Version::One {
-            // The two tokens of `version 2` must stay first.
+            // The two tokens of `version 2` or `rule NAME` must stay first.
             tokens.take().ok()?;
             tokens.take().ok()?;
         }
         let (before, rest) = self.source.split_at(tokens.next.span.start);
         Some(alloc::format!("{before}upgrades {number} {rest}"))
+    }
+
+    /// The name in `rule NAME`: at most [`NAME_BYTES_MAX`] ASCII letters, digits and `_`.
+    pub fn name(&self) -> Option<&str> {
+        self.name.as_deref()
+    }
+
+    /// The number of operations and literals, including those of migrations; at most [`SIZE_MAX`].
+    pub fn size(&self) -> usize {
+        self.registers.used()
     }
 
     /// The version that the source declares.
@@ -188,6 +203,35 @@ impl Rule {
     pub fn revert(&self, scope: Scope, mut state: State) -> State {
         self.run(Routine::Reversion(scope), scope, &Inputs::default(), &mut state);
         state.truncated(self.upgraded_schemas().map_or(0, |schemas| schemas[scope].len()))
+    }
+
+    /// The fields of the upgraded rule that [`Self::migrate`] neither keeps nor reads, so that their values are lost.
+    pub fn lost_by_migration(&self) -> Vec<&str> {
+        self.upgraded_schemas().map_or_else(Vec::new, |old| self.unread(old, &self.schemas, Routine::Migration))
+    }
+
+    /// The fields of this rule that [`Self::revert`] neither keeps nor reads. Empty without `upgrades`.
+    pub fn lost_by_revert(&self) -> Vec<&str> {
+        self.upgraded_schemas().map_or_else(Vec::new, |old| self.unread(&self.schemas, old, Routine::Reversion))
+    }
+
+    /// The fields of `from` that a conversion does not read, unless `to` has them too. Such a field is overwritten by a
+    /// statement that names it, which is no accident.
+    fn unread<'a>(&self, from: &'a Schemas, to: &Schemas, conversion: fn(Scope) -> Routine) -> Vec<&'a str> {
+        let fields = Scope::ALL.into_iter().flat_map(|scope| from.fields(scope));
+        let lost = fields.filter(|(name, field)| {
+            let is_kept = to.find_in(field.scope, name).is_some_and(|same| same.kind == field.kind);
+            !is_kept && !self.program(conversion(field.scope)).reads.contains(field)
+        });
+        lost.map(|(name, _)| name).collect()
+    }
+
+    /// Returns `state` with the new values in `assignments`, which is one or more `FIELD=LITERAL`, separated by spaces.
+    ///
+    /// # Errors
+    /// A field is not one of this rule in `scope` or is repeated, or a literal does not have its field's type.
+    pub fn assigned(&self, scope: Scope, state: State, assignments: &[u8]) -> Result<State, Error> {
+        assignment::apply(&self.schemas, scope, state, assignments).map_err(|fault| Error::locate(fault, assignments))
     }
 
     #[inline(always)]

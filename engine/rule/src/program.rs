@@ -88,6 +88,11 @@ impl Registers {
         Self { narrow, wide: WideLiterals { values: vec![Wide::default(); FIRST_FREE], are_needed: false } }
     }
 
+    /// The number of operations and literals.
+    pub fn used(&self) -> usize {
+        self.wide.values.len() - FIRST_FREE
+    }
+
     /// Adds a register with this value; `None` if the rule has reached [`SIZE_MAX`].
     pub fn push(&mut self, value: Number) -> Option<Register> {
         let index = self.wide.values.len();

@@ -175,6 +175,18 @@ impl Schema {
     /// The length of [`Self::to_bytes`].
     pub const BYTES: usize = FIELDS_MAX * FIELD_BYTES;
 
+    /// The schema with these names and types. `None` if a name is invalid, a type is text, or there are too many.
+    pub fn of_fields<'a>(fields: impl IntoIterator<Item = (&'a str, Type)>) -> Option<Self> {
+        let mut schema = Self::default();
+        for (name, kind) in fields {
+            if !is_name(name) || kind == Type::Text || schema.len() == FIELDS_MAX {
+                return None;
+            }
+            schema.push(name, kind);
+        }
+        Some(schema)
+    }
+
     /// The name and type of each field.
     pub fn fields(&self) -> impl Iterator<Item = (&str, Type)> {
         let fields = self.fields.iter().flatten();

@@ -18,16 +18,17 @@ pub(crate) fn check(source: &[u8], schema_of: impl FnOnce(u32) -> Option<Schemas
     let source = str::from_utf8(source).map_err(|error| (byte_at(error.valid_up_to()), Problem::NotUtf8))?;
     let mut tokens = Lexer::new(source)?;
     let first = tokens.next.span;
-    if tokens.next.kind == Kind::End {
-        return Err((first, Problem::Empty));
-    }
     let mut version = Version::One;
+    let mut name = None;
     if tokens.take_if("version")?.is_some() {
         tokens.expect("2")?;
         version = Version::Two;
-        if tokens.next.kind == Kind::End {
-            return Err((first, Problem::Empty));
-        }
+    } else if tokens.take_if("rule")?.is_some() {
+        name = Some(tokens.word("the rule's name")?.text);
+        version = Version::Three;
+    }
+    if tokens.next.kind == Kind::End {
+        return Err((first, Problem::Empty));
     }
     let mut upgrades = None;
     if tokens.take_if("upgrades")?.is_some() {
@@ -49,7 +50,7 @@ pub(crate) fn check(source: &[u8], schema_of: impl FnOnce(u32) -> Option<Schemas
     while statements.checker.tokens.next.kind != Kind::End {
         statements.statement()?;
     }
-    statements.finish(source, first)
+    statements.finish(source, name, first)
 }
 
 struct Statements<'a> {
@@ -65,7 +66,7 @@ struct Statements<'a> {
 impl<'a> Statements<'a> {
     fn statement(&mut self) -> Result<(), Fault> {
         let keyword = self.checker.tokens.take()?;
-        let is_version_2 = self.checker.version == Version::Two;
+        let has_version_2 = self.checker.version != Version::One;
         self.checker.routine = Routine::Order;
         match keyword.text {
             "state" => self.state(),
@@ -80,12 +81,12 @@ impl<'a> Statements<'a> {
                     self.checker.old_schemas.find(name.text).ok_or_else(|| name.fault(Problem::UnknownOldField))?;
                 self.assign(name, field, Routine::Reversion(field.scope))
             }
-            "on" if is_version_2 => match self.checker.tokens.take()? {
+            "on" if has_version_2 => match self.checker.tokens.take()? {
                 event if event.text == "trade" => self.assignment(Routine::Trade),
                 event if event.text == "day" => self.assignment(Routine::Day),
                 event => Err(event.instead_of("`trade` or `day`")),
             },
-            _ if is_version_2 => {
+            _ if has_version_2 => {
                 Err(keyword.instead_of("`state`, `let`, `reject`, `next`, `on`, `migrate` or `revert`"))
             }
             _ => Err(keyword.instead_of("`state`, `let`, `reject`, `next`, `migrate` or `revert`")),
@@ -95,7 +96,7 @@ impl<'a> Statements<'a> {
     /// `state NAME: TYPE = LITERAL`, and in version 2 an optional `per firm` or `per instrument`.
     fn state(&mut self) -> Result<(), Fault> {
         let name = self.checker.new_name()?;
-        let is_version_2 = self.checker.version == Version::Two;
+        let has_version_2 = self.checker.version != Version::One;
         let tokens = &mut self.checker.tokens;
         tokens.expect(":")?;
         let kind = match tokens.take()? {
@@ -104,15 +105,9 @@ impl<'a> Statements<'a> {
             token => return Err(token.instead_of("`number` or `bool`")),
         };
         tokens.expect("=")?;
-        let sign = if kind == Type::Number && tokens.take_if("-")?.is_some() { -1 } else { 1 };
-        let token = tokens.take()?;
-        let value = match (kind, token.kind, token.text) {
-            (Type::Number, Kind::Number(number), _) => Number::trimmed(sign * number.units(), number.places()),
-            (Type::Bool, _, "true" | "false") => (token.text == "true").into(),
-            _ => return Err(token.instead_of(if kind == Type::Bool { "`true` or `false`" } else { "a number" })),
-        };
+        let value = tokens.literal(kind)?;
         let mut scope = Scope::Instrument;
-        if is_version_2 && tokens.take_if("per")?.is_some() {
+        if has_version_2 && tokens.take_if("per")?.is_some() {
             scope = match tokens.take()? {
                 token if token.text == "instrument" => Scope::Instrument,
                 token if token.text == "firm" => Scope::Firm,
@@ -222,11 +217,12 @@ impl<'a> Statements<'a> {
         Ok(())
     }
 
-    fn finish(mut self, source: &str, first: Span) -> Result<Rule, Fault> {
+    fn finish(mut self, source: &str, name: Option<&str>, first: Span) -> Result<Rule, Fault> {
         Scope::ALL.into_iter().try_for_each(|scope| self.carry_over(scope, first))?;
         let Checker { version, schemas, programs, registers, names, .. } = self.checker;
         Ok(Rule {
             source: source.into(),
+            name: name.map(Into::into),
             version,
             schemas,
             initial_states: self.initial_states,

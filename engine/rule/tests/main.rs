@@ -84,6 +84,17 @@ fn texts_that_are_compared_with_a_firm_or_symbol_are_listed() {
 }
 
 #[test]
+fn a_field_is_lost_unless_a_conversion_keeps_or_reads_it() {
+    let old = Rule::check(b"rule r state a: number = 0 state b: number = 0 state c: number = 0 per firm", |_| None);
+    let old = old.unwrap();
+    let source = "rule r upgrades 1 state a: number = 0 state x: number = 0 state y: bool = true state c: number = 0
+        migrate a = 0 migrate x = old.b revert b = x revert c = 0";
+    let new = Rule::check(source.as_bytes(), |_| Some(*old.schemas())).unwrap();
+    assert_eq!((new.lost_by_migration(), new.lost_by_revert()), (vec!["c"], vec!["y", "c"]));
+    assert_eq!((new.name(), old.size(), old.lost_by_revert()), (Some("r"), 3, vec![]));
+}
+
+#[test]
 fn a_rule_of_version_1_is_told_what_needs_version_2() {
     for source in ["reject restricted if is_stop", "state a: number = 0 per firm", "state a: number = 0 on day a = 0"] {
         assert!(problem(source).unwrap().help().contains("`version 2`"), "{source}");

@@ -15,6 +15,11 @@ fn version_2_accepts_refuses_and_decides_as_released() {
     assert!(run(include_str!("golden/version-2.txt")) >= 20);
 }
 
+#[test]
+fn version_3_accepts_refuses_and_decides_as_released() {
+    assert!(run(include_str!("golden/version-3.txt")) >= 8);
+}
+
 /// Returns the number of cases.
 fn run(file: &str) -> usize {
     let cases: Vec<_> = file.split("\n=== ").skip(1).collect();
@@ -35,6 +40,16 @@ fn run(file: &str) -> usize {
             let mut states = Scope::ALL.map(|scope| rule.migrate(scope, last.1[scope as usize]));
             for step in parts {
                 let (action, expected) = step.split_once(" => ").unwrap_or_else(|| panic!("{title}: accepted"));
+                if let Some((scope, text)) = action.strip_prefix("set ").and_then(|rest| rest.split_once(' ')) {
+                    let scope = if scope == "firm" { Scope::Firm } else { Scope::Instrument };
+                    let assigned = rule.assigned(scope, states[scope as usize], text.as_bytes());
+                    let actual = assigned.map_or("refused".to_owned(), |state| {
+                        states[scope as usize] = state;
+                        values(rule.schemas(), &states)
+                    });
+                    assert_eq!(actual.trim_end(), expected, "{title}: {action}");
+                    continue;
+                }
                 let inputs = inputs(action, scale);
                 let [instrument, firm] = &mut states;
                 let actual = match action.split(' ').next().unwrap() {

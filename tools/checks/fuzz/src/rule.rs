@@ -13,6 +13,7 @@ pub mod rule_source {
     pub fn run(data: &[u8]) {
         let olds = [OLD.to_owned(), format!("version 2 {OLD} {OLD_FIRM}")]
             .map(|it| Rule::check(it.as_bytes(), |_| None).unwrap());
+        assign(&olds[1], data);
         let upgraded = |number| if number == 1 { &olds[0] } else { &olds[1] };
         let mut rule = match Rule::check(data, |number| Some(*upgraded(number).schemas())) {
             Ok(rule) => rule,
@@ -62,13 +63,25 @@ pub mod rule_source {
         }
     }
 
-    /// The sources of the golden rules.
+    /// The same bytes as an operator's values. They are refused, or give a state that a snapshot can hold.
+    fn assign(rule: &Rule, data: &[u8]) {
+        for scope in Scope::ALL {
+            match rule.assigned(scope, rule.initial_state(scope), data) {
+                Ok(state) => assert!(State::from_bytes(&state.to_bytes(), &rule.schemas()[scope]).is_some()),
+                Err(error) => assert!(data.get(error.span).is_some()),
+            }
+        }
+    }
+
+    /// The sources of the golden rules, and values for the fields of [`OLD`] and [`OLD_FIRM`].
     pub fn seeds() -> Vec<Vec<u8>> {
         let files = [
             include_str!("../../../../engine/rule/tests/golden/version-1.txt"),
             include_str!("../../../../engine/rule/tests/golden/version-2.txt"),
+            include_str!("../../../../engine/rule/tests/golden/version-3.txt"),
         ];
         let cases = files.into_iter().flat_map(|file| file.split("\n=== ").skip(1));
-        cases.filter_map(|case| Some(case.split_once('\n')?.1.split("\n> ").next()?.into())).collect()
+        let sources = cases.filter_map(|case| case.split_once('\n')?.1.split("\n> ").next());
+        sources.chain(["count=-1_000.5 busy=false", "sent=7"]).map(Into::into).collect()
     }
 }

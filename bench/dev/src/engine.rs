@@ -284,7 +284,7 @@ mod tests {
         for version in [1, 2] {
             let arguments = EngineArgs { rule: Some(version), ..arguments(true) };
             let ready = Ready::new(&make(&arguments).expect("makes")).expect("applies");
-            assert_eq!(ready.machine.rule_in_force().map(|stored| stored.rule.version() as u16), Some(version));
+            assert_eq!(ready.machine.rule_in_force(0).map(|stored| stored.rule.version() as u16), Some(version));
         }
     }
 

@@ -134,7 +134,7 @@ impl StateMachine {
         if self.is_migrating() {
             self.migrate_some();
         }
-        if self.order_rules.is_converting() {
+        if self.order_rules.is_converting {
             self.order_rules.convert_slice();
         }
         if self.is_purging_positions() {
@@ -222,7 +222,7 @@ impl StateMachine {
     pub fn next_deadline(&self) -> Option<Timestamp> {
         let sweeps = (self.day.open && self.sessions.sweeps.any())
             || self.is_migrating()
-            || self.order_rules.is_converting()
+            || self.order_rules.is_converting
             || self.is_purging_positions();
         if sweeps || self.has_backlog() {
             return Some(self.applied.timestamp);

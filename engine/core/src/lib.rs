@@ -112,10 +112,11 @@ pub use state::features::active::{
 };
 pub use state::features::confirmation::UnconfirmedChange;
 pub use state::features::guard::{FirmCount, GUARD_FIRMS_MAX, GUARDS_MAX, Guard, Guarded, Guards};
-pub use state::features::order_rule::{RULES_MAX, RuleStatus, StoredRule};
+pub use state::features::order_rule::{RULE_BUDGET, RULES_MAX};
 pub use state::features::registry::{Feature, FeatureType, REGISTRY};
+pub use state::features::stored_rule::{RuleStatus, StoredRule};
 pub use state::features::values::Features;
-pub use state::features::values::{OUCH_QUANTITY_MAX, QUANTITY_CEILING};
+pub use state::features::values::{OUCH_QUANTITY_MAX, QUANTITY_CEILING, RULE_SLOTS};
 pub use state::machine::{Counters, StateMachine};
 pub use state::market::calendar::{Calendar, HALF_DAYS_MAX, HOLIDAYS_MAX, TIME_ZONE_MAX};
 pub use state::market::day::ClockChange;

@@ -371,7 +371,7 @@ fn order_rules() -> Log {
         let price = if number < 6 { 10_600 } else { 9_000 };
         driver.send(&[command(1, 1, EnterOrder { time_in_force: b'3', ..enter(number, b'B', 1, price) })]);
     }
-    assert_eq!(driver.machine.features().order_rule, 1);
+    assert_eq!(driver.machine.features().order_rules[0], 1);
     driver.log.take().unwrap()
 }
 
@@ -526,6 +526,7 @@ fn generate_release_days() {
                 crate::market::overdue::overdue_day,
                 crate::market::outage::reconnect_day,
                 crate::market::price_band::drift_day,
+                crate::features::named_rules_model::named_rules_day,
             ]
             .map(|day| Ok(day(Driver::logging()).log.take().unwrap())),
         )

@@ -9,7 +9,7 @@ use crate::metrics::trading::Tally;
 use crate::poison::mark;
 use crate::queries::RecordResultSender;
 use crate::status::Status;
-use lockstep_record::event::{Control, Delivery, Event, EventSink};
+use lockstep_record::event::{Control, Delivery, Event, EventSink, RejectingRule};
 use lockstep_record::{Record, Sequence, SessionId};
 use lockstep_runtime::ring::Producer;
 use lockstep_wire::ouch::{SEQUENCED_LENGTH_MAX, encode_sequenced};
@@ -218,6 +218,10 @@ impl EventSink for EgressSink {
         self.push_frame(TAG_CONTROL, &egress::write_control(control));
     }
 
+    fn rejected_by(&mut self, rule: RejectingRule<'_>) {
+        self.tally.rules.count(rule);
+    }
+
     fn scanned_in_vain(&mut self, session: SessionId, visits: u32) {
         if visits > SCAN_VISITS_FREE {
             self.steps += u64::from(visits);
@@ -267,6 +271,10 @@ impl EventSink for YieldingSink<'_> {
 
     fn cancel_pending(&mut self) {
         self.sink.cancel_pending();
+    }
+
+    fn rejected_by(&mut self, rule: RejectingRule<'_>) {
+        self.sink.rejected_by(rule);
     }
 
     fn scanned_in_vain(&mut self, session: SessionId, visits: u32) {

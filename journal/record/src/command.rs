@@ -710,6 +710,19 @@ bodies! {
         12 _reserved: [u8; 4],
     }
 
+    /// Sets fields of an order rule's state, for one firm or one instrument. The values are a part. Requires the
+    /// feature `named_rules`.
+    SetRuleFields / ArchivedSetRuleFields = SET_RULE_FIELDS(135, "set_rule_fields") v 1 Reject, 16 bytes {
+        /// The feature that has the rule in force.
+        0 feature: u32,
+        /// The rule's number.
+        4 rule: u32,
+        /// 0: the fields are an instrument's.
+        8 firm: u32,
+        /// 0: the fields are a firm's.
+        12 instrument: u32,
+    }
+
     /// The cluster's membership and acknowledgement policy. Only Raft reads it. It is the only
     /// record of a `Membership` batch and takes effect when that batch is committed. The first
     /// three fields hold node ids in ascending order, then zeros.

@@ -310,6 +310,8 @@ impl PartTag {
     /// UTF-8 text in a `DefineRule`. Its policy must be [`Policy::Reject`], so that a binary without rules does not
     /// halt.
     pub const RULE_SOURCE: Self = Self(410);
+    /// ASCII text in a `SetRuleFields`: one or more `FIELD=LITERAL`, separated by spaces. It has the same policy.
+    pub const RULE_FIELDS: Self = Self(411);
 
     /// In an instrument's definition: see [`crate::Funding`]. Requires the feature `funds`. Its policy must be
     /// [`Policy::Reject`], so that a binary without the feature does not halt.

@@ -18,8 +18,10 @@ pub mod submit;
 mod term;
 mod views;
 
-pub use commands::feature::{check_in, features_in, operators_in, orders_in, symbol_of};
-pub use commands::rule::{rule_fields, rule_state_in, rules_in};
+pub use commands::feature::{check_in, feature_in, features_in, operators_in, orders_in, symbol_of};
+pub use commands::rule::{
+    NameReserved, check_rule_name, check_state_is_kept, lost_fields, rule_fields, rule_schemas, rule_state_in, rules_in,
+};
 pub use context::CommandContext;
 pub use context::bypass_control::BypassControl;
 pub use context::followed::Followed;

@@ -15,8 +15,8 @@ use lockstep_record::command::{
     OperatorMassCancel, ReplaceOrder, ReportMember, ResetProtection, Resume, RetireInstrument, RevertFeature,
     SetBounds, SetCalendar, SetDayTimes, SetEntryState, SetFeatureOperators, SetFirmDefaults, SetGrace,
     SetInstrumentState, SetLimits, SetMembers, SetPosition, SetPrecision, SetProtection, SetProtocolLevel, SetRates,
-    SetReferencePrice, SetRiskBounds, SetSchedule, SetThrottle, SettleInstrument, SkipRecord, StartAuction,
-    StartCancelOnly, StartTimeline, Transfer,
+    SetReferencePrice, SetRiskBounds, SetRuleFields, SetSchedule, SetThrottle, SettleInstrument, SkipRecord,
+    StartAuction, StartCancelOnly, StartTimeline, Transfer,
 };
 use lockstep_record::event::{Control, EventSink, Refusal, RejectReason};
 use lockstep_record::{Body, Idempotency, Kind, PartTag, Partition, Policy, Record, SessionId, Term};
@@ -214,6 +214,10 @@ impl StateMachine {
                 // In any other record the source is unknown, as it is to a binary without rules.
                 let is_known = |tag| tag == PartTag::RULE_SOURCE || is_operator_part(tag);
                 self.operator_with::<DefineRule, S>(record, is_known, out, Self::define_rule)
+            }
+            Kind::SET_RULE_FIELDS if self.features.named_rules => {
+                let is_known = |tag| tag == PartTag::RULE_FIELDS || is_operator_part(tag);
+                self.operator_with::<SetRuleFields, S>(record, is_known, out, Self::set_rule_fields_or_defer)
             }
             #[cfg(feature = "future")]
             crate::matching::features::future::SetOrderCount::KIND if self.features.orders_max != u32::MAX => {

@@ -96,14 +96,18 @@ impl Growth {
     }
 }
 
+/// What the three slots for named rules, which release 0.4.0 lacks, take for each instrument and each firm.
+const RULE_SLOTS_INSTRUMENT_BYTES: u64 = 3 * 105;
+const RULE_SLOTS_FIRM_BYTES: u64 = 3 * 81;
+
 /// The tables whose size is proportional to one capacity, for [`tables_bytes`].
 fn tables(bounds: &Bounds, risk: &RiskBounds) -> [(u32, u64); 7] {
     [
         (bounds.open_orders_max, 275),
         (bounds.price_levels_max, 540),
-        (bounds.instruments_max, 1_853),
+        (bounds.instruments_max, 1_853 + RULE_SLOTS_INSTRUMENT_BYTES),
         (bounds.sessions_max, 2_288),
-        (bounds.firms_max, 817),
+        (bounds.firms_max, 817 + RULE_SLOTS_FIRM_BYTES),
         (risk.trades_max, 80),
         (risk.protections_max, 96),
     ]
@@ -128,10 +132,12 @@ pub fn balances_bytes(bounds: &Bounds, risk: &RiskBounds) -> u64 {
 }
 
 /// The memory without which a node stops at these limits. An upgraded node must accept every log that release 0.3.0
-/// accepted, so this is that release's estimate until `assets_max` has been raised. Never raise its numbers.
+/// accepted, so this is that release's estimate, or that of 0.4.0 once `assets_max` has been raised. Never raise it.
 pub fn state_bytes_required(bounds: &Bounds, risk: &RiskBounds) -> u64 {
     if risk.has_raised_assets() {
-        return state_bytes(bounds, risk);
+        let rule_slots =
+            [(bounds.instruments_max, RULE_SLOTS_INSTRUMENT_BYTES), (bounds.firms_max, RULE_SLOTS_FIRM_BYTES)];
+        return state_bytes(bounds, risk) - tables_bytes(&rule_slots);
     }
     let tables = [
         (bounds.open_orders_max, 190),

@@ -53,16 +53,7 @@ impl StateMachine {
         self.instruments.grow(instruments_max, progress);
         self.ticks.grow(instruments_max, progress);
         self.directory.grow(instruments_max, progress);
-        if self.order_rules.in_force.is_some() {
-            self.order_rules.instruments.grow(instruments_max, progress);
-        } else {
-            self.order_rules.instruments.reserve(instruments_max, progress);
-        }
-        if self.features.rules_2 {
-            self.order_rules.firms.grow(firms_max, progress);
-        } else {
-            self.order_rules.firms.reserve(firms_max, progress);
-        }
+        self.order_rules.grow(instruments_max, firms_max, progress);
         self.risk.grow(instruments_max, sessions_max, firms_max, progress);
         // The hash seed is the same on every node, and a client can neither know nor choose it.
         let seed = self.applied.timestamp.0;

@@ -4,8 +4,8 @@ use crate::state::bounds::Bounds;
 use crate::state::cluster::admin_commands::CommandResult;
 use crate::state::cluster::leader_state::LeaderState;
 use crate::state::features::active::{FeatureState, Override};
-use crate::state::features::order_rule::StoredRule;
 use crate::state::features::registry::Feature;
+use crate::state::features::stored_rule::StoredRule;
 use crate::state::features::values::Features;
 use crate::state::machine::{Counters, StateMachine};
 use crate::state::market::calendar::Calendar;
@@ -87,30 +87,36 @@ impl StateMachine {
         &self.order_rules.stored
     }
 
-    /// Whether a swap of rules should wait for the conversions of earlier ones. It differs between replicas, so it must
-    /// not influence an outcome.
-    pub fn has_full_rule_backlog(&self) -> bool {
-        self.order_rules.has_full_backlog()
+    /// Whether a swap of the rule in a slot should wait for the conversions of earlier ones. It differs between
+    /// replicas, so it must not influence an outcome.
+    pub fn has_full_rule_backlog(&self, slot: usize) -> bool {
+        let slot = &self.order_rules.slots[slot];
+        slot.instruments.has_full_backlog() || slot.firms.has_full_backlog()
     }
 
-    /// The order rule that new orders and replacements must pass.
-    pub fn rule_in_force(&self) -> Option<&StoredRule> {
-        self.order_rules.in_force.map(|index| &self.order_rules.stored[index])
+    /// The order rule in force in a slot, which is below [`RULE_SLOTS`](crate::RULE_SLOTS).
+    pub fn rule_in_force(&self, slot: usize) -> Option<&StoredRule> {
+        self.order_rules.rule_in(slot)
     }
 
-    /// An instrument's state under the rule in force. `None` without such a rule or instrument.
-    pub fn rule_state(&self, id: InstrumentId) -> Option<lockstep_rule::State> {
+    /// The order rules in force, in the order in which they decide.
+    pub fn rules_in_force(&self) -> impl Iterator<Item = &StoredRule> {
+        self.order_rules.in_force.iter().map(|(_, index)| &self.order_rules.stored[index])
+    }
+
+    /// An instrument's state under the rule in a slot. `None` without such a rule or instrument.
+    pub fn rule_state(&self, slot: usize, id: InstrumentId) -> Option<lockstep_rule::State> {
         let id = self.instruments.locate(id);
-        if self.instruments.is_defined(id) { self.order_rules.state(id) } else { None }
+        if self.instruments.is_defined(id) { self.order_rules.state(slot, id) } else { None }
     }
 
-    /// A firm's code and its state under the rule in force. `None` if there is no such firm, or no rule with fields for
-    /// firms.
-    pub fn firm_rule_state(&self, firm: FirmId) -> Option<([u8; 4], lockstep_rule::State)> {
+    /// A firm's code and its state under the rule in a slot. `None` if there is no such firm, or no rule with fields
+    /// for firms.
+    pub fn firm_rule_state(&self, slot: usize, firm: FirmId) -> Option<([u8; 4], lockstep_rule::State)> {
         if !self.firms.is_defined(firm) {
             return None;
         }
-        Some((self.firms.code(firm), self.order_rules.firm_state(firm)?))
+        Some((self.firms.code(firm), self.order_rules.firm_state(slot, firm)?))
     }
 
     /// The per-instrument overrides, sorted by feature and instrument.

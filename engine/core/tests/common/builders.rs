@@ -120,8 +120,15 @@ pub fn revert(name: &str) -> Command {
 }
 
 pub fn define_rule(rule: u32, source: impl AsRef<[u8]>) -> Command {
-    let language = 1 + u16::from(source.as_ref().starts_with(b"version 2"));
+    let begins = |text: &str| source.as_ref().starts_with(text.as_bytes());
+    let language = if begins("rule ") { 3 } else { 1 + u16::from(begins("version 2")) };
     operator(DefineRule { rule, language, _reserved: [0; 2] }).option(PartTag::RULE_SOURCE, source)
+}
+
+/// Sets fields of the rule that the feature `name` has in force. One of the firm and the instrument is 0.
+pub fn set_rule_fields(name: &str, rule: u32, [firm, instrument]: [u32; 2], values: &str) -> Command {
+    let feature = Feature::of_name(name).unwrap().number;
+    operator(SetRuleFields { feature, rule, firm, instrument }).option(PartTag::RULE_FIELDS, values)
 }
 
 /// The source of `engine/rule/examples/NAME.rule`.

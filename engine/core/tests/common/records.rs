@@ -71,7 +71,7 @@ requests! {
     StartAuction SetSchedule SetReferencePrice SetDayTimes ActivateFeature RevertFeature
     FinaliseFeature SetMembers ReportMember ClusterCommand
     ConfirmFeature SetFeatureOperators SkipRecord SetProtocolLevel StartTimeline SetCalendar
-    CommitDefinition Resume StartCancelOnly DefineRule Transfer SetPrecision SetFirmDefaults CancelTransfer
+    CommitDefinition Resume StartCancelOnly DefineRule Transfer SetPrecision SetFirmDefaults CancelTransfer SetRuleFields
 }
 
 pub const GATEWAY: u16 = 3;

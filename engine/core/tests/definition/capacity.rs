@@ -29,7 +29,7 @@ fn estimated_and_allocated(limits: [u32; 8], has_rule: bool) -> (i64, i64) {
     if has_rule {
         let rule = define_rule(1, example_rule("firm-throttle"));
         driver.send(&[activate("rules", 1), activate("rules_2", 1), rule, activate("order_rule", 1)]);
-        assert!(driver.machine.rule_in_force().is_some());
+        assert!(driver.machine.rule_in_force(0).is_some());
     }
     let (bounds, risk) = (driver.machine.bounds(), driver.machine.risk_bounds());
     // This venue has no balances. `assets.rs` checks their estimate.

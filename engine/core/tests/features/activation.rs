@@ -64,9 +64,10 @@ fn revert_restores_the_original_state() {
     // A partition is final at once.
     let revertible = || REGISTRY.iter().filter(|feature| feature.name != "partition");
     for feature in revertible() {
-        let (first, value) = match feature.name {
-            "order_rule" => (define_rule(1, "state count: number = 0"), 1),
-            _ => (firm(), feature.highest.min(feature.lowest.max(101))),
+        let (first, value) = match feature.rule_slot().map(|slot| slot as u32 + 1) {
+            Some(1) => (define_rule(1, "state count: number = 0"), 1),
+            Some(rule) => (define_rule(rule, format!("rule r{rule} state sent: number = 0 per firm")), rule.into()),
+            None => (firm(), feature.highest.min(feature.lowest.max(101))),
         };
         changed.send(&[first, activate(feature.name, value), firm()]);
         same.send(&[firm(), firm(), firm()]);
@@ -572,6 +573,10 @@ fn released_features_never_change() {
         "21 rules_2: F 0 to 1, 0 without it, needs 12; V00 0.3.0",
         "22 corrections_0_4: F 0 to 1, 0 without it, needs 20; V00 0.4.0",
         "23 corrections_0_5: F 0 to 1, 0 without it, needs 22; V00 0.5.0",
+        "24 named_rules: F 0 to 1, 0 without it, needs 12; V00 0.5.0",
+        "25 order_rule_2: N 0 to 4294967295, 0 without it, needs 24; V00 0.5.0",
+        "26 order_rule_3: N 0 to 4294967295, 0 without it, needs 24; V00 0.5.0",
+        "27 order_rule_4: N 0 to 4294967295, 0 without it, needs 24; V00 0.5.0",
     ];
     let entry = |feature: &Feature| {
         let body = feature.activation(feature.default);

@@ -98,8 +98,8 @@ impl Venue {
     /// The rule in force and an instrument's state, as in `2: count=5`.
     fn state_of(&self, instrument: u32) -> String {
         let machine = &self.driver.machine;
-        let stored = machine.rule_in_force().unwrap();
-        let state = machine.rule_state(InstrumentId(instrument)).unwrap();
+        let stored = machine.rule_in_force(0).unwrap();
+        let state = machine.rule_state(0, InstrumentId(instrument)).unwrap();
         let values =
             stored.rule.schemas()[Scope::Instrument].values(&state).map(|(name, value)| format!(" {name}={value}"));
         format!("{}:{}", stored.number, String::from_iter(values))
@@ -108,8 +108,8 @@ impl Venue {
     /// A firm's state, as in `orders=2 trades=1`.
     fn firm_state(&self, firm: u32) -> String {
         let machine = &self.driver.machine;
-        let (_, state) = machine.firm_rule_state(FirmId(firm)).unwrap();
-        let values = machine.rule_in_force().unwrap().rule.schemas()[Scope::Firm].values(&state);
+        let (_, state) = machine.firm_rule_state(0, FirmId(firm)).unwrap();
+        let values = machine.rule_in_force(0).unwrap().rule.schemas()[Scope::Firm].values(&state);
         Vec::from_iter(values.map(|(name, value)| format!("{name}={value}"))).join(" ")
     }
 
@@ -123,27 +123,31 @@ fn buy(quantity: u32) -> EnterOrder {
 }
 
 fn undo() -> Command {
-    revert("order_rule").option(PartTag::FEATURE_LAST, [1])
+    undo_of("order_rule")
 }
 
-fn at_day_open(command: Command) -> Command {
+pub(super) fn undo_of(name: &str) -> Command {
+    revert(name).option(PartTag::FEATURE_LAST, [1])
+}
+
+pub(super) fn at_day_open(command: Command) -> Command {
     command.option(PartTag::FEATURE_AT, 0u64.to_le_bytes())
 }
 
-fn by(operator: &str, command: Command) -> Command {
+pub(super) fn by(operator: &str, command: Command) -> Command {
     command.option(PartTag::OPERATOR, operator)
 }
 
-fn two_operators() -> Command {
+pub(super) fn two_operators() -> Command {
     operator(SetFeatureOperators { operators: 2, _reserved: [0; 7] })
 }
 
-fn confirm(name: &str) -> Command {
+pub(super) fn confirm(name: &str) -> Command {
     by("ben", operator(ConfirmFeature { feature: Feature::of_name(name).unwrap().number, _reserved: [0; 4] }))
 }
 
 /// Guards an activation against the first reject.
-fn guarded(command: Command) -> Command {
+pub(super) fn guarded(command: Command) -> Command {
     let guard = Guard { firms: 1, ..Guard::new(Guarded::Rejects, 0, 0, 1_000) };
     command.option(PartTag::FEATURE_GUARD, guard.bytes())
 }
@@ -353,7 +357,7 @@ fn definitions_evict_no_rule_that_is_in_use() {
     // In one batch, so that no reload repairs the index of the rule in force.
     venue.driver.send(&Vec::from_iter((6..50).map(|number| define_rule(number, COUNTER))));
     let machine = &venue.driver.machine;
-    let kept = Vec::from_iter(machine.rules().iter().map(|it| (it.number, machine.rule_status(it.number))));
+    let kept = Vec::from_iter(machine.rules().iter().map(|it| (it.number, machine.rule_status(it.number).0)));
     use RuleStatus::*;
     assert_eq!(kept[..5], [(2, Previous), (3, InForce), (4, Planned), (5, Pending), (38, Unused)]);
     assert_eq!((kept.len(), venue.state()), (RULES_MAX, "3: halves=0.5".to_owned()));
@@ -387,7 +391,7 @@ fn reverting_the_feature_leaves_nothing_that_an_older_release_cannot_load() {
     assert_eq!(venue.refusal(define_rule(1, COUNTER)), Some(Refusal::UnknownKind));
 }
 
-fn page_sums(machine: &StateMachine) -> Vec<u64> {
+pub(super) fn page_sums(machine: &StateMachine) -> Vec<u64> {
     let next = |page: &StatePage| (page.next != Default::default()).then(|| machine.page(page.next));
     std::iter::successors(Some(machine.page(Default::default())), next).map(|page| page.sum).collect()
 }
@@ -457,10 +461,10 @@ fn orders_and_a_revert_by_a_guard_do_not_allocate() {
 #[test]
 fn a_supposed_rule_needs_no_record() {
     let mut venue = Venue { driver: venue(), number: 0 };
-    assert!(matches!(venue.driver.machine.rehearse_rule(halves(1).as_bytes()), Err(RuleRefusal::Invalid(_))));
-    for source in [COUNTER, &halves(1)] {
+    assert!(matches!(venue.driver.machine.rehearse_rule(halves(1).as_bytes(), 1), Err(RuleRefusal::Invalid(_))));
+    for (number, source) in (1..).zip([COUNTER, &halves(1)]) {
         let machine = &mut venue.driver.machine;
-        let number = machine.rehearse_rule(source.as_bytes()).unwrap();
+        machine.rehearse_rule(source.as_bytes(), number).unwrap();
         machine.rehearse(Feature::of_name("order_rule").unwrap(), InstrumentId(0), number.into()).unwrap();
         venue.count(2);
     }
@@ -704,8 +708,8 @@ fn version_2_needs_its_feature_whose_revert_leaves_only_what_release_0_2_can_loa
 fn a_rule_of_version_2_is_rehearsed_without_its_features() {
     let mut venue = Venue { driver: venue(), number: 0 };
     let machine = &mut venue.driver.machine;
-    let number = machine.rehearse_rule(TALLY.as_bytes()).unwrap();
-    machine.rehearse(Feature::of_name("order_rule").unwrap(), InstrumentId(0), number.into()).unwrap();
+    machine.rehearse_rule(TALLY.as_bytes(), 1).unwrap();
+    machine.rehearse(Feature::of_name("order_rule").unwrap(), InstrumentId(0), 1).unwrap();
     venue.count(2);
     assert_eq!(venue.firm_state(1), "orders=2 bought=0");
 }

@@ -126,8 +126,8 @@ fn only_a_new_sell_type_advances_the_rule_state() {
     let counts =
         ["2 enter #1 S 100 AAAA @10000", "2 cancel #1 90", "2 modify #1 S 80", "2 modify #1 T 70"].map(|text| {
             driver.send(&[line(text)]);
-            let stored = driver.machine.rule_in_force();
-            let state = driver.machine.rule_state(InstrumentId(1));
+            let stored = driver.machine.rule_in_force(0);
+            let state = driver.machine.rule_state(0, InstrumentId(1));
             stored.unwrap().rule.schemas()[lockstep_rule::Scope::Instrument]
                 .values(&state.unwrap())
                 .next()

@@ -6,6 +6,7 @@ mod capacity;
 mod definition;
 mod features;
 mod forwarding;
+mod named_rules;
 mod payouts;
 mod preset;
 mod rules;

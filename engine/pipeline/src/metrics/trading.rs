@@ -5,6 +5,7 @@
 //! sum over the nodes of a cluster counts each order at most once.
 
 use crate::metrics::obstacles::ObstacleMetrics;
+use crate::metrics::rules::{RuleMetrics, RuleTally};
 use crate::status::Status;
 use lockstep_core::{REGISTRY, StateMachine};
 use lockstep_record::Term;
@@ -24,6 +25,7 @@ pub(crate) struct Tally {
     executions: u64,
     /// In the order of [`RejectReason::ALL`].
     rejected: [u64; RejectReason::ALL.len()],
+    pub rules: RuleTally,
     feature_changes: u64,
 }
 
@@ -34,6 +36,7 @@ impl Tally {
         canceled: 0,
         executions: 0,
         rejected: [0; RejectReason::ALL.len()],
+        rules: RuleTally::EMPTY,
         feature_changes: 0,
     };
 
@@ -81,6 +84,7 @@ pub(crate) struct TradingMetrics {
     canceled: Counter,
     trades: Counter,
     rejected: Vec<Counter>,
+    rules: RuleMetrics,
     /// Orders accepted or replaced under any leader, for the baseline of a probation.
     applied_accepted: Counter,
     /// Orders rejected under any leader, for the baseline of a probation.
@@ -113,6 +117,7 @@ impl TradingMetrics {
             canceled: counters.counter(CounterId::OrdersCanceled),
             trades: counters.counter(CounterId::Trades),
             rejected: counters.family(CounterId::OrdersRejected),
+            rules: RuleMetrics::new(counters),
             applied_accepted: counters.labelled(CounterId::OrdersApplied, "accepted"),
             applied_rejected: counters.labelled(CounterId::OrdersApplied, "rejected"),
             feature_changes: counters.counter(CounterId::FeatureChanges),
@@ -171,6 +176,7 @@ impl TradingMetrics {
         self.accepted.add(tally.accepted);
         self.replaced.add(tally.replaced);
         self.canceled.add(tally.canceled);
+        self.rules.add(tally.rules);
         self.trades.add(tally.executions / 2);
         for (counter, count) in self.rejected.iter().zip(tally.rejected) {
             if count != 0 {
@@ -202,6 +208,7 @@ impl TradingMetrics {
         self.cancel_only_window.set(machine.cancel_only_until().is_some().into());
         self.suspended.set(machine.is_suspended().into());
         self.publish_ledger(machine);
+        self.rules.publish(machine);
         for (gauge, feature) in self.features.iter().zip(&REGISTRY) {
             gauge.set(machine.feature_state(feature).active.is_some().into());
         }

@@ -12,8 +12,9 @@
 //! then        rings of checksums (`checksums.rs`)
 //! ```
 //! A counter or gauge is one word, and `u64::MAX` means that the series does not exist now. If a metric has a label and
-//! a value of it is empty, the next word is that value, as a number. A histogram has the cells of
-//! `crate::counters::histogram`.
+//! a value of it is empty, the next word is that value, as a number. If the four words after that are not zero,
+//! they have the value as a name, padded with zeros; a reader of release 0.4.0 shows the number. A histogram has the
+//! cells of `crate::counters::histogram`.
 
 use super::checksums::{CHECKSUM_SLOTS, ChecksumKind, RING_WORDS};
 use super::table::{COUNTERS, CounterId, Definition, MetricType};
@@ -32,6 +33,8 @@ pub(super) const WARNING_WORDS: usize = 64;
 pub(super) const WARNING_SLOTS: usize = 64;
 pub(super) const SERIES_AT: usize = WARNINGS_AT + WARNING_SLOTS * WARNING_WORDS;
 pub(super) const HISTOGRAM_WORDS: usize = crate::counters::histogram::CELLS;
+/// The words of a series that has a name, counted from its value.
+pub(super) const NAME_WORDS: std::ops::Range<usize> = 2..6;
 pub(super) const ABSENT: u64 = u64::MAX;
 /// Limits what a damaged file can make a reader allocate.
 pub(super) const FILE_BYTES_MAX: u64 = 4 << 20;

@@ -25,4 +25,4 @@ pub use table::{
 };
 pub use view::{CounterOffset, CountersView, read_counter};
 pub use warnings::{Severity, WARNINGS_MAX, Warning, WarningWriter};
-pub use writer::{Counter, Counters, HistogramCells, PeerGauges, StagedFile, is_in_use};
+pub use writer::{Counter, Counters, HistogramCells, NamedCounter, PeerGauges, SeriesName, StagedFile, is_in_use};

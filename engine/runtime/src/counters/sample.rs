@@ -1,6 +1,6 @@
 //! The content of a metrics file at one moment, decoded from a copy that is not trusted.
 
-use super::layout::{ABSENT, Descriptor, HISTOGRAM_WORDS, parse_schema};
+use super::layout::{ABSENT, Descriptor, HISTOGRAM_WORDS, NAME_WORDS, parse_schema};
 use super::table::{CounterId, MetricType};
 use super::warnings::{self, Warning};
 use crate::counters::histogram::Distribution;
@@ -118,7 +118,7 @@ impl Metric {
         let mut seen = std::collections::BTreeSet::new();
         let read = |(label_value, at): (&str, usize)| {
             let is_numbered = label_value.is_empty() && !descriptor.label.is_empty();
-            let label_value = if is_numbered { words[at + 1].to_string() } else { label_value.to_owned() };
+            let label_value = if is_numbered { stored_label(&words[at..]) } else { label_value.to_owned() };
             let (value, cells) = if descriptor.metric_type == MetricType::Histogram {
                 let cells = &words[at..at + HISTOGRAM_WORDS];
                 let buckets = cells[..crate::counters::histogram::BUCKETS].iter().copied();
@@ -161,4 +161,12 @@ impl Metric {
             push(format!("{name}{{{label}}}"), series.value, self.decimals);
         }
     }
+}
+
+/// The label value that the writer has stored after the value of a series: a valid name, or else a number.
+fn stored_label(series: &[u64]) -> String {
+    let bytes = series[NAME_WORDS].iter().flat_map(|word| word.to_le_bytes());
+    let name: String = bytes.take_while(|byte| *byte != 0).map(char::from).collect();
+    let is_valid = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    if is_valid { name } else { series[1].to_string() }
 }

@@ -1,8 +1,8 @@
 //! Every metric of a node or gateway: its id, name, type, unit, labels and description.
 //!
 //! Names follow Prometheus: the base unit comes last, and `_total` marks a count that only grows. An id never changes,
-//! and that of a removed metric (81) is never used again. Label values are fixed here or are node ids, so no client can
-//! add a series.
+//! and that of a removed metric (81) is never used again. Label values are fixed here, or are node ids or names of
+//! order rules, so no client can add a series.
 
 use lockstep_core::REGISTRY;
 use lockstep_core::inspect::Obstacle;
@@ -81,6 +81,8 @@ enum Labels {
     Computed(fn() -> Vec<String>),
     /// Node ids, which the writer stores beside the values.
     Peers,
+    /// Names of order rules, which the writer stores beside the values.
+    Rules,
 }
 
 /// Type, unit and label of a metric.
@@ -123,13 +125,18 @@ impl Shape {
         Self { label: "peer", labels: Labels::Peers, ..self }
     }
 
-    /// The label's value in each series. It is empty if there is no label, or if the value is a node id.
+    const fn by_rule(self) -> Self {
+        Self { label: "rule", labels: Labels::Rules, ..self }
+    }
+
+    /// The label's value in each series. It is empty if there is no label, or if the writer stores the value.
     pub fn label_values(&self) -> Vec<String> {
         match self.labels {
             Labels::None => vec![String::new()],
             Labels::Listed(values) => values.iter().map(ToString::to_string).collect(),
             Labels::Computed(values) => values(),
             Labels::Peers => vec![String::new(); PEERS_MAX],
+            Labels::Rules => vec![String::new(); lockstep_core::RULE_SLOTS],
         }
     }
 }
@@ -215,6 +222,7 @@ metrics! {
     OrdersReplaced = 211, "orders_replaced_total", COUNTER, "Orders replaced or modified while this node was the leader";
     OrdersCanceled = 212, "orders_canceled_total", COUNTER, "Full and partial cancellations, for any reason, while this node was the leader";
     OrdersRejected = 213, "orders_rejected_total", COUNTER.by("reason", reject_reasons), "Requests rejected while this node was the leader, by OUCH reject reason";
+    RuleRejects = 580, "rule_rejects_total", COUNTER.by_rule(), "Orders, replacements and changes that an order rule refused while this node was the leader. The unnamed rule is `order_rule`";
     Trades = 214, "trades_total", COUNTER, "Trades while this node was the leader";
     // The state of the venue, on every node
     OrdersApplied = 520, "orders_applied_total", COUNTER.among("result", &["accepted", "rejected"]), "Orders and replacements that this process has applied since recovery, under any leader";

@@ -1,7 +1,7 @@
 //! The node's side of the metrics file: creates it, and hands out the writers of its cells.
 
 use super::checksums::{ChecksumHistory, ChecksumKind, RING_WORDS};
-use super::layout::{ABSENT, GATEWAY_LAYOUT, HEARTBEAT_AT, HISTOGRAM_WORDS, LAYOUT, Layout, STATE_AT};
+use super::layout::{ABSENT, GATEWAY_LAYOUT, HEARTBEAT_AT, HISTOGRAM_WORDS, LAYOUT, Layout, NAME_WORDS, STATE_AT};
 use super::location::resolved;
 use super::mapping::{Cells, Mapping};
 use super::sample::Sample;
@@ -175,6 +175,18 @@ impl Counters {
         PeerGauges(slots.collect())
     }
 
+    /// The writers of a metric with the label `rule`, by slot. No series exists until it gets a name.
+    pub fn named(&self, id: CounterId) -> Vec<NamedCounter> {
+        let descriptor = self.layout.descriptor(id);
+        assert_eq!(descriptor.label, "rule");
+        let series = |(number, (_, at))| NamedCounter {
+            cells: Cells::new(&self.mapping, at, NAME_WORDS.end),
+            number,
+            name: SeriesName::NONE,
+        };
+        (1..).zip(descriptor.series()).map(series).collect()
+    }
+
     /// The latency histogram of one of the [`STAGES`](super::STAGES).
     pub fn histogram(&self, stage: &str) -> HistogramCells {
         HistogramCells(self.cells(CounterId::OrderLatency, stage, HISTOGRAM_WORDS))
@@ -239,6 +251,58 @@ impl Counter {
     #[inline(always)]
     pub fn get(&self) -> u64 {
         self.0.first().load(Ordering::Relaxed)
+    }
+}
+
+/// A label value of at most 32 ASCII letters, digits and `_`, padded with zeros.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SeriesName([u8; 8 * (NAME_WORDS.end - NAME_WORDS.start)]);
+
+impl SeriesName {
+    /// The name of a series that does not exist.
+    pub const NONE: Self = Self([0; _]);
+
+    /// Panics if the name is too long.
+    pub fn new(name: &str) -> Self {
+        let mut padded = Self::NONE;
+        padded.0[..name.len()].copy_from_slice(name.as_bytes());
+        padded
+    }
+}
+
+/// Writes a counter whose label value is chosen at run time.
+#[derive(Debug)]
+pub struct NamedCounter {
+    cells: Cells,
+    /// The label value for a reader that does not know names.
+    number: u64,
+    name: SeriesName,
+}
+
+impl NamedCounter {
+    pub fn name(&self) -> SeriesName {
+        self.name
+    }
+
+    /// Ends the series, and begins one with this name at 0, unless that is [`SeriesName::NONE`].
+    pub fn rename(&mut self, name: SeriesName) {
+        let words = self.cells.all();
+        // A reader omits a series whose number is 0.
+        words[1].store(0, Ordering::Relaxed);
+        words[0].store(0, Ordering::Release);
+        for (word, bytes) in words[NAME_WORDS].iter().zip(name.0.as_chunks().0) {
+            word.store(u64::from_le_bytes(*bytes), Ordering::Release);
+        }
+        if name != SeriesName::NONE {
+            words[1].store(self.number, Ordering::Release);
+        }
+        self.name = name;
+    }
+
+    /// The series must have a name.
+    pub fn add(&self, n: u64) {
+        let value = self.cells.first();
+        value.store(value.load(Ordering::Relaxed) + n, Ordering::Relaxed);
     }
 }
 

@@ -159,7 +159,8 @@ impl EventSink for Streams {
         if let Control::FeatureChanged { feature, before, after, why, .. } = control {
             self.has_reverted |= matches!(why, FeatureChange::Reverted | FeatureChange::Guarded);
             let is_swap = *why != FeatureChange::Planned && before != after && *before != 0 && *after != 0;
-            self.rule_swaps += u64::from(is_swap && Feature::of_name("order_rule") == Feature::of_number(*feature));
+            self.rule_swaps +=
+                u64::from(is_swap && Feature::of_number(*feature).and_then(Feature::rule_slot).is_some());
         }
         if let Control::DayOpened { session_name, .. } = control {
             self.earlier.insert(self.name, std::mem::take(&mut self.now));

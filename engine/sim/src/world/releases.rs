@@ -49,6 +49,7 @@ pub fn change_features(world: &mut World, random: &mut Random) -> Command {
                 // For the other features, revert only the last change.
                 default: at.is_some() || feature.number.is_multiple_of(2),
                 planned: false,
+                discard_state: false,
             })
         }
         4 => Command::SetProtocolLevel(SetProtocolLevel {
@@ -86,6 +87,7 @@ pub fn change_features(world: &mut World, random: &mut Random) -> Command {
                 guards: random.happens(20).then_some(guard).into_iter().collect(),
                 no_guards: false,
                 without,
+                discard_state: false,
             })
         }
     }

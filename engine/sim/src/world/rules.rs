@@ -1,4 +1,4 @@
-//! An operator who defines, upgrades and reverts order rules, also while nodes crash.
+//! An operator who defines, upgrades and reverts order rules and sets their fields, also while nodes crash.
 //!
 //! A fault counts only when the auditor has found its swap in the log.
 
@@ -8,10 +8,13 @@ use crate::invariant::Violation;
 use crate::plan::fault::FaultKind;
 use crate::random::Random;
 use lockstep_api::admin::protocol::{
-    Command, DefineRule, FeatureEvent, FeatureGuard, FeatureTime, FeatureValue, RevertFeature,
+    Command, DefineRule, FeatureEvent, FeatureGuard, FeatureTime, FeatureValue, RevertFeature, RuleValue, SetRuleFields,
 };
 use lockstep_core::{StateMachine, StoredRule};
 use std::time::Duration;
+
+/// With the unnamed rule, they take every slot.
+const NAMES: [&str; 3] = ["band", "ratio", "throttle"];
 
 // The verdicts of all rules depend on their state, so a wrong state also shows in the clients' streams.
 const COUNTER: &str = "
@@ -82,19 +85,24 @@ impl World {
     pub(super) fn change_rule(&mut self, at: usize, random: &mut Random) -> Result<(), Violation> {
         self.count_swaps()?;
         let machine = self.auditor.machine();
-        let command = match machine.rules().last() {
+        // The unnamed rule gets half of the commands, because only it can have every version of the language.
+        let name = random.happens(50).then(|| *random.pick(&NAMES));
+        let in_force = machine.rules_in_force().find(|stored| stored.rule.name() == name);
+        let newest = machine.rules().iter().rfind(|stored| stored.rule.name() == name);
+        let command = match (in_force, newest) {
             _ if !machine.features().rules => activate("rules", "on".to_owned()),
             _ if !machine.features().rules_2 => activate("rules_2", "on".to_owned()),
-            None => define(None, random),
-            Some(newest) if machine.rule_in_force().is_none() => match newest.rule.upgrades() {
-                None => activate("order_rule", newest.number.to_string()),
-                Some(_) => define(None, random),
-            },
-            Some(_) => match (random.below(20), swap(machine)) {
-                (0, _) => revert(true),
-                (1..=3, _) => revert(false),
+            _ if name.is_some() && !machine.features().named_rules => activate("named_rules", "on".to_owned()),
+            (None, Some(newest)) if newest.rule.upgrades().is_none() => {
+                activate(newest.label(), newest.number.to_string())
+            }
+            (None, _) => define(name, None, random),
+            (Some(in_force), _) => match (random.below(23), swap(machine, in_force)) {
+                (0, _) => revert(in_force, true),
+                (1..=3, _) => revert(in_force, false),
                 (4..=12, Some(swap)) => with_conditions(swap, self.true_ns(), random),
-                _ => define(machine.rule_in_force(), random),
+                (20.., _) if machine.features().named_rules => set_field(in_force, random),
+                _ => define(name, Some(in_force), random),
             },
         };
         command_node(self, at, command, None);
@@ -124,7 +132,8 @@ impl World {
     /// Sends a swap that converts the state, if there is one. Returns the number of swaps that the log has before it.
     pub(super) fn send_swap(&mut self, at: usize) -> Result<Option<u64>, Violation> {
         self.count_swaps()?;
-        let Some(swap) = swap(self.auditor.machine()) else {
+        let machine = self.auditor.machine();
+        let Some(swap) = machine.rules_in_force().find_map(|in_force| swap(machine, in_force)) else {
             return Ok(None);
         };
         command_node(self, at, Command::ActivateFeature(swap), None);
@@ -145,13 +154,12 @@ impl World {
 }
 
 /// The activation of the newest rule that upgrades the one in force, or else of the rule that this one upgrades.
-fn swap(machine: &StateMachine) -> Option<FeatureValue> {
-    let in_force = machine.rule_in_force()?;
+fn swap(machine: &StateMachine, in_force: &StoredRule) -> Option<FeatureValue> {
     let is_related = |other: &&StoredRule| {
         other.rule.upgrades() == Some(in_force.number) || in_force.rule.upgrades() == Some(other.number)
     };
     let value = machine.rules().iter().rfind(is_related)?.number.to_string();
-    Some(FeatureValue { name: "order_rule".to_owned(), value, ..FeatureValue::default() })
+    Some(FeatureValue { name: in_force.label().to_owned(), value, discard_state: true, ..FeatureValue::default() })
 }
 
 /// Sometimes schedules the swap, or guards it.
@@ -176,7 +184,7 @@ fn with_conditions(mut swap: FeatureValue, now_ns: u64, random: &mut Random) -> 
 }
 
 /// Each upgrade changes the schema. Most lead to version 2, which only a revert leaves again.
-fn define(upgraded: Option<&StoredRule>, random: &mut Random) -> Command {
+fn define(name: Option<&str>, upgraded: Option<&StoredRule>, random: &mut Random) -> Command {
     let source = match upgraded.map(|old| (old.number, old.rule.source())) {
         None => COUNTER.to_owned(),
         Some((old, source)) if source.contains(RATIO) => format!("version 2 upgrades {old}{VOLUME}{TO_VOLUME}"),
@@ -185,6 +193,7 @@ fn define(upgraded: Option<&StoredRule>, random: &mut Random) -> Command {
         Some((old, _)) if random.happens(25) => format!("upgrades {old}{TURNOVER}{TO_TURNOVER}"),
         Some((old, _)) => format!("version 2 upgrades {old}{RATIO}{COUNTER_TO_RATIO}"),
     };
+    let source = name.map_or(source.clone(), |name| format!("rule {name} {}", source.trim_start_matches("version 2")));
     Command::DefineRule(DefineRule { source })
 }
 
@@ -192,7 +201,19 @@ fn activate(name: &str, value: String) -> Command {
     Command::ActivateFeature(FeatureValue { name: name.to_owned(), value, ..FeatureValue::default() })
 }
 
-fn revert(default: bool) -> Command {
-    let name = "order_rule".to_owned();
-    Command::RevertFeature(RevertFeature { name, symbol: None, at: None, default, planned: false })
+fn revert(in_force: &StoredRule, default: bool) -> Command {
+    let name = in_force.label().to_owned();
+    Command::RevertFeature(RevertFeature { name, symbol: None, at: None, default, planned: false, discard_state: true })
+}
+
+/// Sets the rule's first field for firms if it has one, or else that for instruments. Both are numbers.
+fn set_field(in_force: &StoredRule, random: &mut Random) -> Command {
+    let [of_instruments, of_firms] = in_force.rule.schemas().0.each_ref().map(|it| it.fields().next());
+    let (name, _) = of_firms.or(of_instruments).expect("every rule has state");
+    Command::SetRuleFields(SetRuleFields {
+        rule: in_force.number,
+        firm: of_firms.map(|_| 1.into()),
+        symbol: of_firms.is_none().then(|| crate::venue::SYMBOLS[0].to_owned()),
+        values: vec![RuleValue { name: name.to_owned(), value: random.below(10).to_string() }],
+    })
 }

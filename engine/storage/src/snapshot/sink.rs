@@ -107,4 +107,6 @@ impl EventSink for SnapshotSink {
     fn cancel_pending(&mut self) {}
 
     fn scanned_in_vain(&mut self, _: SessionId, _: u32) {}
+
+    fn rejected_by(&mut self, _: lockstep_record::event::RejectingRule<'_>) {}
 }

@@ -557,6 +557,20 @@ pub trait EventSink {
     fn scanned_in_vain(&mut self, session: SessionId, visits: u32) {
         let _ = (session, visits);
     }
+    /// Called when an order rule has refused a request, before the Rejected or Canceled that the client gets.
+    #[inline(always)]
+    fn rejected_by(&mut self, _rule: RejectingRule<'_>) {}
+}
+
+/// The order rule that has refused a request. No message to a client names it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct RejectingRule<'a> {
+    /// Its place among the rules in force, 0 to 3.
+    pub slot: usize,
+    /// Its number, which differs for each version.
+    pub number: u32,
+    /// At most 32 ASCII characters; `order_rule` for the unnamed rule.
+    pub name: &'a str,
 }
 
 /// Allows choosing the sink at run time.
@@ -607,6 +621,10 @@ impl EventSink for &mut dyn EventSink {
 
     fn scanned_in_vain(&mut self, session: SessionId, visits: u32) {
         (**self).scanned_in_vain(session, visits);
+    }
+
+    fn rejected_by(&mut self, rule: RejectingRule<'_>) {
+        (**self).rejected_by(rule);
     }
 }
 

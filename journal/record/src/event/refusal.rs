@@ -240,4 +240,12 @@ refusals! {
     DifferenceExceeded = 184: "a booking can only bring the sum of the balances closer to the supply",
     /// The feature `corrections_0_5` would be reverted while the state has a booking.
     BookingsInUse = 185: "a difference has been booked, so the feature corrections_0_5 can no longer be reverted",
+    /// The order rule would replace one of another name, or one of its name has another feature.
+    RuleName = 186: "a rule can only replace one of the same name: `lockstep rule show` lists the names",
+    /// The order rules would exceed their common budget.
+    RuleBudget = 187: "together the rules would have more than 400 operations and literals: `lockstep rule show` has their sizes",
+    /// The order rule whose fields would be set is not in force.
+    RuleNotInForce = 188: "this rule is not in force: `lockstep rule show` has the number of the one that is",
+    /// The order rule has no such field for a firm or an instrument, or a value does not have its field's type.
+    RuleFields = 189: "the rule has no such field, or a value has the wrong type: `lockstep rule show` lists the fields",
 }

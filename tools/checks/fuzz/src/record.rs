@@ -47,7 +47,7 @@ pub mod record {
         ResetProtection SetPosition RetireInstrument SettleInstrument SetRiskBounds SetGrace Handover SetCalendar
         ActivateFeature RevertFeature FinaliseFeature SetMembers ReportMember ClusterCommand
         ConfirmFeature SetFeatureOperators SkipRecord SetProtocolLevel OperatorDisconnect
-        StartTimeline CommitDefinition DefineRule SetPrecision SetFirmDefaults CancelTransfer
+        StartTimeline CommitDefinition DefineRule SetPrecision SetFirmDefaults CancelTransfer SetRuleFields
         Resume StartCancelOnly Transfer
     }
 

@@ -132,6 +132,20 @@ pub fn not_found(mut why: Fatal) -> Fatal {
     why
 }
 
+/// Runs a query that precedes a command. A timeout here means that the command was not sent.
+pub(super) fn query_first<T: TryFrom<Reply, Error = UnexpectedReply>>(
+    node: &mut NodeConnection<'_>,
+    command: Command,
+) -> Result<T, Fatal> {
+    node.view(command).map_err(|mut why| {
+        if why.code == ExitCode::Unconfirmed {
+            why.code = ExitCode::CheckFailed;
+            why.message += "; nothing was done";
+        }
+        why
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

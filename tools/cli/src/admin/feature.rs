@@ -2,13 +2,13 @@
 
 mod change;
 
-pub(super) use change::report;
+pub(super) use change::{change, report};
 
 use super::connection::NodeConnection;
 use super::{ClientOptions, print, table};
 use crate::journal::{self, ArchiveArguments, RehearseArguments, parse_setting};
 use crate::output::print_error;
-use change::{change, confirm, revert, show_orders};
+use change::{confirm, revert, show_orders};
 use clap::{Args, Subcommand};
 use lockstep_api::admin::protocol::{
     ClusterView, Command, FeatureChecked, FeatureCommand, FeatureOperators, FeatureValue, FeatureView, MemberView,
@@ -95,7 +95,7 @@ impl<'a> Source<'a> {
 enum Subcommands {
     /// Show one feature: its effect, range and activation
     Show {
-        /// Name of the feature
+        /// Name of the feature, or of an order rule
         name: String,
     },
     /// Check whether an activation would be accepted now; changes nothing
@@ -109,7 +109,7 @@ enum Subcommands {
     Activate {
         #[command(flatten)]
         activation: Activation,
-        /// For `order_rule`: discard the state of the rule in force for good
+        /// For an order rule: discard for good whatever state the new version does not take over
         #[arg(long)]
         discard_state: bool,
     },
@@ -145,7 +145,7 @@ impl Subcommands {
 /// A [`FeatureValue`] whose name and value are one argument.
 #[derive(Args)]
 struct Activation {
-    /// The feature and its new value
+    /// The feature and its new value, or the name and the number of a stored rule
     #[arg(value_name = "NAME=VALUE", value_parser = parse_setting)]
     setting: (String, String),
     #[command(flatten)]
@@ -208,9 +208,10 @@ fn run_on_state(arguments: &FeatureArguments) -> Result<(), Fatal> {
             }
         },
         Subcommands::Show { name } => {
-            let found = source.features()?.into_iter().find(|feature| feature.name == *name);
+            let found =
+                source.features()?.into_iter().find(|it| it.name == *name || it.rule_name.as_ref() == Some(name));
             let feature = found.ok_or_else(|| {
-                let what = format!("no feature {}; see `lockstep feature list`", escaped(name));
+                let what = format!("no feature or rule {}; see `lockstep feature list`", escaped(name));
                 Fatal::new(ExitCode::CheckFailed, what)
             })?;
             print(options, &feature, || table::feature::one(&feature))
@@ -231,11 +232,10 @@ fn run_on_state(arguments: &FeatureArguments) -> Result<(), Fatal> {
         Subcommands::Activate { activation, discard_state } => {
             let wanted = activation.value();
             let node = source.node()?;
-            if !discard_state {
-                super::rule_state::check_state_is_kept(&wanted, node)?;
-            }
+            let command = Command::ActivateFeature(FeatureValue { discard_state: *discard_state, ..wanted.clone() });
+            let command = super::rule_state::with_consent_checked(command, node)?;
             show_orders(options, &wanted, node)?;
-            change(options, Command::ActivateFeature(wanted), node)
+            change(options, command, node)
         }
         Subcommands::Operators { operators: None } => {
             let operators = source.operators()?;

@@ -1,19 +1,22 @@
-//! `lockstep rule …`: checks, deploys and shows order rules. `lockstep feature` reverts, confirms and rehearses them.
+//! `lockstep rule …`: checks, deploys and shows order rules, and sets their fields. `lockstep feature` reverts,
+//! confirms and rehearses them.
 
 use super::connection::NodeConnection;
-use super::feature::{Source, report, warn_if_stale};
-use super::rule_state::{check_state_is_kept, in_force_with_state, would_discard};
+use super::feature::{Source, change, report, warn_if_stale};
+use super::rule_state::{inheriting_state, with_consent_checked};
 use super::{ClientOptions, print, table, with_verification_hint};
+use crate::journal::parse_setting;
 use crate::output::{print_error, shown};
-use crate::rule::{carrying_state, check};
-use clap::{Args, Subcommand};
+use crate::rule::{diagnostic, read};
+use clap::{ArgGroup, Args, Subcommand};
 use lockstep_api::admin::protocol::{
-    Command, CommandResult, DefineRule, FeatureValue, FirmView, InstrumentView, RecordOutcome, RuleStateView, RuleView,
-    ShowRuleState,
+    Command, CommandResult, DefineRule, FeatureValue, FirmView, IdOrName, InstrumentView, RecordOutcome, RuleStateView,
+    RuleStatus, RuleValue, RuleView, SetRuleFields, ShowRuleState,
 };
-use lockstep_control::admin::{rule_fields, rule_state_in, rules_in};
+use lockstep_control::admin::{check_rule_name, rule_fields, rule_schemas, rule_state_in, rules_in};
 use lockstep_rule::{Rule, Scope};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::notation::escaped;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
@@ -40,17 +43,47 @@ enum Subcommands {
     },
     /// Type-check a rule, store it under the next number, and put it in force
     ///
-    /// It keeps the state of the rule in force if it has all of that rule's fields, or names it in `upgrades`.
-    /// Otherwise it needs --discard-state.
+    /// It replaces the rule that has the same `rule NAME`, and leaves the others alone. It keeps that rule's state if
+    /// it has all of its fields, or names it in `upgrades`. Otherwise it needs --discard-state.
     ///
-    /// It requires the feature `rules`. The last step is `feature activate order_rule=NUMBER`, so
-    /// `feature revert order_rule` undoes it (docs/how-to/rules.md).
+    /// It requires the feature `rules`, and for a named rule `named_rules`. `feature revert NAME` undoes it; a rule
+    /// without a name is called `order_rule` there (docs/how-to/rules.md).
     Deploy(Deployment),
-    /// List the stored rules, and show the source and the state of the one in force
+    /// Set fields of a rule's state for one firm or instrument
+    ///
+    /// It requires the feature `named_rules`, and the same approval as a deployment (docs/how-to/set-rule-field.md).
+    Set(Assignment),
+    /// List the stored rules, and show the source and the state of those in force
     Show {
-        /// Show only this rule, with its source
-        number: Option<u32>,
+        /// Show only the rule with this number, or the versions of the rule with this name
+        rule: Option<IdOrName>,
     },
+}
+
+#[derive(Args)]
+#[command(group(ArgGroup::new("owner").required(true)))]
+struct Assignment {
+    /// The number of the rule in force, from `rule show`. Each version has its own, so the values cannot reach another
+    #[arg(value_name = "NUMBER", value_parser = parse_rule_number)]
+    rule: u32,
+    /// The fields and their new values, which take effect together
+    #[arg(value_name = "FIELD=VALUE", required = true, value_parser = parse_assignment)]
+    values: Vec<RuleValue>,
+    /// The firm, by code or id
+    #[arg(long, group = "owner")]
+    firm: Option<IdOrName>,
+    /// The instrument's symbol or name
+    #[arg(long, group = "owner")]
+    symbol: Option<String>,
+}
+
+fn parse_rule_number(text: &str) -> Result<u32, &'static str> {
+    text.parse().map_err(|_| "give the rule's number, which `lockstep rule show` lists; a name could mean any version")
+}
+
+fn parse_assignment(text: &str) -> Result<RuleValue, &'static str> {
+    let (name, value) = parse_setting(text).map_err(|_| "write it as FIELD=VALUE, such as blocked=false")?;
+    Ok(RuleValue { name, value })
 }
 
 #[derive(Args)]
@@ -60,7 +93,7 @@ struct Deployment {
     file: PathBuf,
     #[command(flatten)]
     activation: FeatureValue,
-    /// Discard for good whatever state of the rule in force this one does not take over
+    /// Discard state of the replaced rule for good: all of it, or with `upgrades`, the fields that this one drops
     #[arg(long)]
     discard_state: bool,
 }
@@ -74,8 +107,34 @@ pub fn rule(arguments: &RuleArguments) -> Result<(), Fatal> {
             print_checked(options, file, &rule, &warn_of_unknown_names(&rule, &mut source))
         }
         Subcommands::Deploy(deployment) => deploy(options, deployment, &mut source),
-        Subcommands::Show { number } => show(options, *number, &mut source),
+        Subcommands::Set(Assignment { rule, values, firm, symbol }) => {
+            let set = SetRuleFields { rule: *rule, firm: firm.clone(), symbol: symbol.clone(), values: values.clone() };
+            change(options, Command::SetRuleFields(set), source.node()?)
+        }
+        Subcommands::Show { rule } => show(options, rule.as_ref(), &mut source),
     }
+}
+
+/// Checks a file, and prints the diagnostic if it is refused. Calls `stored` only if the rule upgrades another.
+fn check(path: &Path, stored: impl FnOnce() -> Result<Vec<RuleView>, Fatal>) -> Result<Rule, Fatal> {
+    let source = read(path)?;
+    let mut failure = None;
+    let checked = Rule::check(&source, |number| match stored() {
+        Ok(rules) => rules.iter().find(|rule| rule.number == number).and_then(rule_schemas),
+        Err(why) => {
+            let message = format!("cannot look up rule {number}, which {} upgrades: {why}", shown(path));
+            failure = Some(Fatal::new(why.code, message));
+            None
+        }
+    });
+    let rule = checked.map_err(|error| {
+        failure.unwrap_or_else(|| {
+            print_error(diagnostic::render(path, &source, &error));
+            Fatal::new(ExitCode::CheckFailed, format!("{} is not a valid rule; nothing was done", shown(path)))
+        })
+    })?;
+    check_rule_name(rule.name()).map_err(|why| Fatal::new(ExitCode::CheckFailed, why.to_string()))?;
+    Ok(rule)
 }
 
 fn stored_rules(source: &mut Source<'_>) -> Result<Vec<RuleView>, Fatal> {
@@ -130,32 +189,15 @@ fn known_names(source: &mut Source<'_>, scope: Scope) -> Result<Vec<String>, Fat
 
 fn print_checked(options: &ClientOptions, file: &Path, rule: &Rule, warnings: &[String]) -> Result<(), Fatal> {
     let [fields, firm_fields] = Scope::ALL.map(|scope| rule_fields(rule, scope));
-    let checked =
-        json!({"upgrades": rule.upgrades(), "fields": fields, "firm_fields": firm_fields, "warnings": warnings});
+    let checked = json!({
+        "name": rule.name(), "size": rule.size(), "upgrades": rule.upgrades(), "fields": fields,
+        "firm_fields": firm_fields, "warnings": warnings,
+    });
     print(options, &checked, || {
         let upgrades = rule.upgrades().map_or_else(String::new, |old| format!(", and can upgrade rule {old}"));
-        format!("{} is valid{upgrades}; state: {}\n", shown(file), table::rule::fields(&fields, &firm_fields))
+        let state = table::rule::fields(&fields, &firm_fields);
+        format!("{} is valid{upgrades}; size: {}; state: {state}\n", shown(file), rule.size())
     })
-}
-
-/// Rewrites `rule`, which has no `upgrades`, so that it takes over the state of `in_force`. Fails if state would be
-/// lost.
-fn inheriting_state(
-    options: &ClientOptions,
-    rule: &Rule,
-    in_force: &RuleView,
-    stored: &[RuleView],
-) -> Result<Rule, Fatal> {
-    if options.idempotency_key.is_some() {
-        // An earlier attempt may have put this rule in force. The repetition must then send the same source.
-        let predecessor = stored.iter().find(|other| Some(other.number) == in_force.upgrades);
-        let rewritten = predecessor.and_then(|predecessor| carrying_state(rule, predecessor));
-        let as_first_sent = rewritten.unwrap_or_else(|| rule.clone());
-        if as_first_sent.source() == in_force.source {
-            return Ok(as_first_sent);
-        }
-    }
-    carrying_state(rule, in_force).ok_or_else(|| would_discard(in_force))
 }
 
 fn deploy(options: &ClientOptions, deployment: &Deployment, source: &mut Source<'_>) -> Result<(), Fatal> {
@@ -166,21 +208,14 @@ fn deploy(options: &ClientOptions, deployment: &Deployment, source: &mut Source<
     }
     let node = source.node()?;
     let rules: Vec<RuleView> = node.view(Command::ShowRules)?;
-    let mut rule = check(file, || Ok(rules.clone()))?;
-    if !discard_state
-        && rule.upgrades().is_none()
-        && let Some(in_force) = in_force_with_state(&rules)
-    {
-        rule = inheriting_state(options, &rule, in_force, &rules)?;
-    }
+    let rule = check(file, || Ok(rules.clone()))?;
+    let rule = if *discard_state { rule } else { inheriting_state(options, rule, &rules)? };
     warn_of_unknown_names(&rule, source);
     let node = source.node()?;
     let number = define(options, &rule, node)?;
-    let wanted = FeatureValue { name: "order_rule".to_owned(), value: number.to_string(), ..activation.clone() };
-    if !discard_state {
-        check_state_is_kept(&wanted, node)?;
-    }
-    let command = Command::ActivateFeature(wanted);
+    let name = rule.name().unwrap_or("order_rule").to_owned();
+    let wanted = FeatureValue { name, value: number.to_string(), discard_state: *discard_state, ..activation.clone() };
+    let command = with_consent_checked(Command::ActivateFeature(wanted), node)?;
     let hint = with_verification_hint(&command);
     let activated = node.view(command).and_then(|mut result: CommandResult| {
         let mut notes = vec![format!("{} is stored as rule {number}", shown(file))];
@@ -196,6 +231,7 @@ fn deploy(options: &ClientOptions, deployment: &Deployment, source: &mut Source<
             notes.push(format!("it took effect after record {}, with {state}", record.sequence));
         }
         notes.append(&mut result.notes);
+        notes.extend(other_rules(&rule, &rules));
         report(options, &CommandResult { notes, rule: Some(number), ..result })
     });
     activated.map_err(|mut why| {
@@ -204,6 +240,14 @@ fn deploy(options: &ClientOptions, deployment: &Deployment, source: &mut Source<
         }
         hint(why)
     })
+}
+
+/// Names the rules in force that this one does not replace, in case the operator expects that it does.
+fn other_rules(rule: &Rule, stored: &[RuleView]) -> Option<String> {
+    let is_replaced = |it: &RuleView| it.name.as_deref() == rule.name() || Some(it.number) == rule.upgrades();
+    let others = stored.iter().filter(|it| it.status == RuleStatus::InForce && !is_replaced(it));
+    let others = Vec::from_iter(others.map(table::rule::title));
+    (!others.is_empty()).then(|| format!("also in force, and unchanged: {}", others.join(", ")))
 }
 
 /// Stores a rule in the log, and returns its number.
@@ -219,26 +263,35 @@ fn define(options: &ClientOptions, rule: &Rule, node: &mut NodeConnection<'_>) -
     Err(Fatal::new(ExitCode::CheckFailed, what))
 }
 
-fn show(options: &ClientOptions, number: Option<u32>, source: &mut Source<'_>) -> Result<(), Fatal> {
+fn show(options: &ClientOptions, wanted: Option<&IdOrName>, source: &mut Source<'_>) -> Result<(), Fatal> {
     let mut rules = stored_rules(source)?;
-    if let Some(number) = number {
-        rules.retain(|rule| rule.number == number);
+    if let Some(wanted) = wanted {
+        rules.retain(|rule| match wanted {
+            IdOrName::Id(number) => rule.number == *number,
+            IdOrName::Name(name) => rule.name.as_deref().unwrap_or("order_rule") == name,
+        });
         if rules.is_empty() {
-            let what = format!("no rule {number} is stored; `lockstep rule show` lists the rules");
+            let what =
+                format!("no rule {} is stored; `lockstep rule show` lists the rules", escaped(&wanted.to_string()));
             return Err(Fatal::new(ExitCode::CheckFailed, what));
         }
     }
-    let mut state: Vec<RuleStateView> = match source {
+    let mut state = Vec::new();
+    match source {
         Source::Node(node) => {
-            let mut state: Vec<_> = node.view(Command::ShowRuleState(ShowRuleState::default()))?;
-            if rules.iter().any(|rule| !rule.firm_fields.is_empty()) {
-                let firms = ShowRuleState { symbol: None, firms: true };
-                state.extend(node.view::<Vec<RuleStateView>>(Command::ShowRuleState(firms))?);
+            for rule in rules.iter().filter(|rule| rule.status == RuleStatus::InForce) {
+                // A node of release 0.4.0 has only the unnamed rule, and takes no number.
+                let query = ShowRuleState { rule: rule.name.as_ref().map(|_| rule.number), ..ShowRuleState::default() };
+                state.extend(node.view::<Vec<RuleStateView>>(Command::ShowRuleState(query.clone()))?);
+                if !rule.firm_fields.is_empty() {
+                    let firms = ShowRuleState { firms: true, ..query };
+                    state.extend(node.view::<Vec<RuleStateView>>(Command::ShowRuleState(firms))?);
+                }
             }
-            state
         }
-        Source::Log(machine) => rule_state_in(machine),
-    };
-    state.retain(|entry| number.is_none_or(|number| number == entry.rule));
-    print(options, &json!({"rules": rules, "state": state}), || table::rule::show(&rules, number, &state))
+        Source::Log(machine) => state = rule_state_in(machine),
+    }
+    state.retain(|entry| wanted.is_none() || rules.iter().any(|rule| rule.number == entry.rule));
+    let is_one = matches!(wanted, Some(IdOrName::Id(_)));
+    print(options, &json!({"rules": rules, "state": state}), || table::rule::show(&rules, is_one, &state))
 }

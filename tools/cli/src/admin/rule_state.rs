@@ -1,63 +1,68 @@
-//! Keeps a command from discarding the state of the rule in force by accident.
+//! Keeps a command from discarding the state of a rule by accident.
 
-use super::connection::NodeConnection;
-use super::table;
-use lockstep_api::admin::protocol::{Command, FeatureValue, RuleStatus, RuleView};
+use super::connection::{NodeConnection, query_first};
+use super::{ClientOptions, table};
+use lockstep_api::admin::protocol::{Command, FeatureValue, FeatureView, RevertFeature, RuleStatus, RuleView};
+use lockstep_control::admin::{check_state_is_kept, rule_schemas};
+use lockstep_core::Feature;
+use lockstep_rule::Rule;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 
-pub(super) fn in_force_with_state(rules: &[RuleView]) -> Option<&RuleView> {
-    rules.iter().find(|it| it.status == RuleStatus::InForce && !(it.fields.is_empty() && it.firm_fields.is_empty()))
+/// Prepares an activation or a revert for the node. Until the feature `named_rules` is active, the node may have a
+/// release that knows no consent. The client then checks for it, and removes it from the command.
+pub(super) fn with_consent_checked(mut command: Command, node: &mut NodeConnection<'_>) -> Result<Command, Fatal> {
+    let (Command::ActivateFeature(FeatureValue { name, discard_state, .. })
+    | Command::RevertFeature(RevertFeature { name, discard_state, planned: false, .. })) = &mut command
+    else {
+        return Ok(command);
+    };
+    if name != "order_rule" {
+        // Any other rule needs that feature, and any other feature no consent.
+        *discard_state &= Feature::of_name(name).is_none_or(|feature| feature.rule_slot().is_some());
+        return Ok(command);
+    }
+    let features: Vec<FeatureView> = query_first(node, Command::ShowFeatures)?;
+    let does_leader_check = features.iter().any(|it| it.name == "named_rules" && it.since.is_some());
+    if !does_leader_check && !std::mem::take(discard_state) {
+        let rules: Vec<RuleView> = query_first(node, Command::ShowRules)?;
+        let checked = check_state_is_kept(&command, &features, &rules);
+        checked.map_err(|problem| Fatal::new(ExitCode::CheckFailed, format!("admin: {}", problem.message)))?;
+    }
+    Ok(command)
 }
 
-/// Fails if the activation would discard the state of the rule in force.
-pub(super) fn check_state_is_kept(wanted: &FeatureValue, node: &mut NodeConnection<'_>) -> Result<(), Fatal> {
-    if wanted.name != "order_rule" {
-        return Ok(());
+/// Rewrites a rule without `upgrades`, so that it takes over the state of the one of its name that is in force. Fails
+/// if state would be lost.
+pub(super) fn inheriting_state(options: &ClientOptions, rule: Rule, stored: &[RuleView]) -> Result<Rule, Fatal> {
+    let is_replaced = |it: &&RuleView| it.status == RuleStatus::InForce && it.name.as_deref() == rule.name();
+    let has_state = |it: &&RuleView| !(it.fields.is_empty() && it.firm_fields.is_empty());
+    let Some(in_force) = stored.iter().find(is_replaced).filter(has_state).filter(|_| rule.upgrades().is_none()) else {
+        return Ok(rule);
+    };
+    if options.idempotency_key.is_some() {
+        // An earlier attempt may have put this rule in force. The repetition must then send the same source.
+        let predecessor = stored.iter().find(|other| Some(other.number) == in_force.upgrades);
+        let rewritten = predecessor.and_then(|predecessor| carrying_state(&rule, predecessor));
+        let as_first_sent = rewritten.unwrap_or_else(|| rule.clone());
+        if as_first_sent.source() == in_force.source {
+            return Ok(as_first_sent);
+        }
     }
-    let Ok(number) = wanted.value.parse::<u32>() else { return Ok(()) };
-    let rules: Vec<RuleView> = node.view(Command::ShowRules)?;
-    let Some(in_force) = in_force_with_state(&rules) else { return Ok(()) };
-    if in_force.number == number {
-        return Ok(());
-    }
-    match rules.iter().find(|it| it.number == number) {
-        None if number == 0 => Err(would_discard(in_force)),
-        Some(rule) if rule.upgrades.is_none() => Err(would_discard(in_force)),
-        Some(rule) if rule.upgrades == Some(in_force.number) => match &dropped_fields(in_force, rule)[..] {
-            [] => Ok(()),
-            dropped => Err(Fatal::new(
-                ExitCode::CheckFailed,
-                format!(
-                    "admin: rule {number} neither keeps nor migrates these fields, so their values would be lost for good: {}. Add \
-                     `migrate FIELD = old.{}`, or pass --discard-state",
-                    dropped.join(", "),
-                    dropped[0]
-                ),
-            )),
-        },
-        // The node refuses a rule that it does not have, or that upgrades another one.
-        _ => Ok(()),
-    }
+    carrying_state(&rule, in_force).ok_or_else(|| would_discard(in_force))
 }
 
-/// The fields of `old` that `new` lacks, and that none of its statements reads as `old.NAME`.
-fn dropped_fields<'a>(old: &'a RuleView, new: &RuleView) -> Vec<&'a str> {
-    let code = new.source.lines().filter_map(|line| line.split('#').next());
-    let words = code.flat_map(|line| line.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'));
-    let words = Vec::from_iter(words.filter(|word| !word.is_empty()));
-    let scopes = [(&old.fields, &new.fields), (&old.firm_fields, &new.firm_fields)];
-    let lacking = scopes.into_iter().flat_map(|(old, new)| old.iter().filter(|field| !new.contains(field)));
-    lacking
-        .map(|field| field.name.as_str())
-        .filter(|name| !words.windows(2).any(|pair| pair == ["old", name]))
-        .collect()
+/// `None` unless `rule` has each field of `in_force`, with the same name, type and scope.
+fn carrying_state(rule: &Rule, in_force: &RuleView) -> Option<Rule> {
+    let source = rule.source_upgrading(in_force.number)?;
+    // Without `migrate` and `revert`, the checker refuses a field that is dropped or changed.
+    Rule::check(source.as_bytes(), |_| rule_schemas(in_force)).ok()
 }
 
-pub(super) fn would_discard(in_force: &RuleView) -> Fatal {
+fn would_discard(in_force: &RuleView) -> Fatal {
     let number = in_force.number;
     let what = format!(
         "admin: this would discard the state of rule {number} ({}) for good, and lift whatever it restricts. Deploy a rule that has those \
-         fields or converts them with `upgrades {number}` (docs/how-to/rules.md), use `feature revert`, or pass --discard-state; the rule in force is unchanged",
+         fields or converts them with `upgrades {number}` (docs/how-to/rules.md), or pass --discard-state; the rule in force is unchanged",
         table::rule::fields(&in_force.fields, &in_force.firm_fields)
     );
     Fatal::new(ExitCode::CheckFailed, what)

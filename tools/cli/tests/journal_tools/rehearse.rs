@@ -229,7 +229,8 @@ fn it_reads_a_running_node_and_writes_nothing() {
 fn a_change_that_an_activation_would_refuse_is_refused() {
     let fixture = journal(&[small_venue(), vec![command(1, 1, enter(1, b'B', 100, 100))]]);
     for (arguments, text) in [
-        (&["speed_bump=1"][..], "no feature speed_bump"),
+        (&["speed_bump=on"][..], "no feature speed_bump"),
+        (&["speed_bump=1"], "no feature or rule \"speed_bump\""),
         (&["quantity_max=many"], "whole number"),
         (&["quantity_max=0.005"], "`--order-quantity-max` of `lockstep admin define instrument` or `set-limits`"),
         (&["quantity_max=0"], "1 to 999999"),
@@ -296,6 +297,29 @@ fn a_rule_file_is_rehearsed_like_its_real_deployment() {
     assert_totals(&rehearsed["totals"]["rehearsed"], &events);
     let real = report(&deployed, &["looks_max=5000"]);
     assert_eq!(column(&rehearsed, "firms", "rehearsed"), column(&real, "firms", "recorded"));
+}
+
+/// Regressions: the range began where another rule had left its slot, and a rule called `price_max` was taken for the
+/// feature.
+#[test]
+fn a_new_named_rule_is_rehearsed_beside_the_recorded_changes_of_others() {
+    let orders = |numbers: [u32; 2]| numbers.map(|number| command(1, 1, enter(number, b'B', number, 100))).to_vec();
+    let fixture = journal(&[
+        small_venue(),
+        vec![activate("rules", 1), activate("named_rules", 1)],
+        orders([1, 2]),
+        vec![define_rule(1, "rule old reject restricted if quantity == 3"), activate("order_rule_2", 1)],
+        orders([3, 4]),
+        vec![revert("order_rule_2")],
+        orders([5, 6]),
+    ]);
+    let directory = TempDir::new().unwrap();
+    let body = "state sent: number = 0 reject message_rate if sent >= 3 next sent = sent + 1";
+    let rehearsed = report(&fixture, &["--rule", &rule_file(&directory, &format!("rule new {body}"))]);
+    assert_eq!((&rehearsed["change"]["name"], &rehearsed["warnings"]), (&json!("new"), &json!([])));
+    assert_eq!(rehearsed["totals"]["rehearsed"]["reject_reasons"], json!({"0x22": 1, "0x28": 2}));
+    let reserved = rule_file(&directory, &format!("rule price_max {body}"));
+    assert_refused(&fixture, &["--rule", &reserved], 1, "cannot be called `price_max`");
 }
 
 #[test]

@@ -5,13 +5,14 @@
 mod row;
 
 use crate::print::output::Failure;
+use crate::print::words::Names;
 use crate::read::journal_dir::{self, ArchiveArguments};
 use crate::replay::extent::Extent;
 use crate::replay::{LogSink, replay};
 use lockstep_control::admin::symbol_of;
 use lockstep_core::{CONFIRMATION_TIME, Feature, Guard, StateMachine, UnconfirmedChange};
 use lockstep_journal::BatchHeader;
-use lockstep_record::command::{ActivateFeature, FinaliseFeature, RevertFeature};
+use lockstep_record::command::{ActivateFeature, FinaliseFeature, RevertFeature, SetRuleFields};
 use lockstep_record::event::{Control, Delivery, Event, EventSink, FeatureChange};
 use lockstep_record::{InstrumentId, Kind, PartTag, Record, Sequence, Timestamp};
 use row::{Change, Request, Row};
@@ -54,6 +55,9 @@ struct History {
     /// Planned values, by feature number.
     plans: BTreeMap<u32, (u64, Origin)>,
     symbols: BTreeMap<InstrumentId, String>,
+    names: Names,
+    /// The row for the fields of a rule that the current record sets, unless it is refused.
+    assignment: Option<Request>,
     /// Rows before this index have their symbols resolved.
     named: usize,
 }
@@ -62,6 +66,7 @@ impl EventSink for History {
     fn record(&mut self, sequence: Sequence, record: &Record<'_>) {
         self.sequence = sequence.0;
         self.origin = Origin::default();
+        self.assignment = None;
         if record.header().source.session.0 != 0 {
             return;
         }
@@ -79,11 +84,23 @@ impl EventSink for History {
         if about_features.contains(&kind) {
             self.policy = self.origin.clone();
         }
+        self.assignment = match &self.pending {
+            Some(pending) if kind == Kind::CONFIRM_FEATURE => self.assignment_in(&pending.record()),
+            _ if self.requires_two => None,
+            _ => self.assignment_in(record),
+        };
+    }
+
+    fn defined(&mut self, record: &Record<'_>) {
+        self.names.defined(record);
     }
 
     fn deliver(&mut self, _: &Delivery, _: Event<'_>) {}
 
     fn control(&mut self, control: &Control) {
+        if let Control::OperatorResult { refusal: None, .. } = control {
+            self.rows.extend(self.assignment.take().map(Row::Request));
+        }
         let Control::FeatureChanged { feature, instrument, before, after, at, why, refusal } = *control else {
             return;
         };
@@ -123,6 +140,7 @@ impl EventSink for History {
             instrument,
             // Other changes are resolved after the batch, because the id may have been reused.
             symbol: self.symbols.get(&instrument).filter(|_| why == FeatureChange::Retired).cloned(),
+            rule_name: None,
             before: Some(before),
             after,
             event: row::event(why),
@@ -139,6 +157,7 @@ impl LogSink for History {
     fn begin(&mut self, machine: &StateMachine) -> Result<(), Failure> {
         self.requires_two = machine.needs_confirmation();
         self.pending = machine.pending_change().copied();
+        self.names.begin(machine);
         self.name_instruments(machine);
         for feature in &lockstep_core::REGISTRY {
             let state = machine.feature_state(feature);
@@ -168,6 +187,7 @@ impl LogSink for History {
             self.rows.push(Row::Change(change));
         }
         self.rows.sort_by_key(Row::sequence);
+        self.name_rules(machine);
         Ok(())
     }
 
@@ -178,6 +198,7 @@ impl LogSink for History {
     }
 
     fn batch_applied(&mut self, machine: &StateMachine) -> Result<(), Failure> {
+        self.name_rules(machine);
         self.name_instruments(machine);
         self.track_requests(machine);
         Ok(())
@@ -185,6 +206,30 @@ impl LogSink for History {
 }
 
 impl History {
+    fn assignment_in(&self, record: &Record<'_>) -> Option<Request> {
+        Some(Request {
+            sequence: self.sequence,
+            timestamp: self.timestamp,
+            feature: Feature::of_number(record.body::<SetRuleFields>()?.feature.to_native()),
+            event: self.names.command(record, None, &[]),
+            operator: self.origin.operator.clone(),
+        })
+    }
+
+    /// Gives the new changes of order rules their names. Such a rule is still stored at the end of its batch.
+    fn name_rules(&mut self, machine: &StateMachine) {
+        for row in &mut self.rows[self.named..] {
+            if let Row::Change(change) = row
+                && change.feature.rule_slot().is_some()
+            {
+                let numbers = [Some(change.after), change.before, change.dropped.as_ref().map(|(value, _)| *value)];
+                let stored = |number| machine.rules().iter().find(|stored| u64::from(stored.number) == number);
+                let name = numbers.into_iter().flatten().find_map(|number| stored(number)?.rule.name());
+                change.rule_name = name.map(str::to_owned);
+            }
+        }
+    }
+
     /// Caches the symbols of instruments with an override, because the instrument may be retired by
     /// the time the override ends.
     fn name_instruments(&mut self, machine: &StateMachine) {
@@ -229,7 +274,7 @@ impl History {
             rows.push(request(event.to_owned(), None, &self.policy.operator));
         }
         if let Some(previous) = previous.filter(|previous| !is_same(previous)) {
-            let (feature, wanted) = wanted(machine, &previous.record());
+            let (feature, wanted) = wanted(machine, &previous.record(), &self.names);
             let has_expired = self.timestamp.saturating_sub(previous.since.timestamp.0) > CONFIRMATION_TIME;
             let is_confirmed = self.policy.operator.contains(", confirming the request of ");
             if has_expired {
@@ -241,7 +286,7 @@ impl History {
             }
         }
         if let Some(pending) = pending.filter(|pending| previous.is_none_or(|k| k.since != pending.since)) {
-            let (feature, wanted) = wanted(machine, &pending.record());
+            let (feature, wanted) = wanted(machine, &pending.record(), &self.names);
             let operator = Origin::of(&pending.record()).operator;
             let event = format!("{wanted} is awaiting confirmation");
             rows.push(request(event, feature, &operator));
@@ -254,7 +299,7 @@ impl History {
 }
 
 /// Describes the request in a record that requires two operators.
-fn wanted(machine: &StateMachine, record: &Record<'_>) -> (Option<&'static Feature>, String) {
+fn wanted(machine: &StateMachine, record: &Record<'_>, names: &Names) -> (Option<&'static Feature>, String) {
     if let Some(body) = record.body::<ActivateFeature>() {
         let feature = Feature::of_number(body.feature.to_native());
         let value = feature.map_or_else(String::new, |feature| row::value(feature, body.value.to_native()));
@@ -272,6 +317,8 @@ fn wanted(machine: &StateMachine, record: &Record<'_>) -> (Option<&'static Featu
         let scope = row::scope(instrument, symbol_of(machine, instrument).as_deref());
         let feature = Feature::of_number(body.feature.to_native());
         (feature, format!("the revert{scope}"))
+    } else if let Some(body) = record.body::<SetRuleFields>() {
+        (Feature::of_number(body.feature.to_native()), format!("`{}`", names.command(record, None, &[])))
     } else {
         (None, "the change to one operator".to_owned())
     }

@@ -26,7 +26,7 @@ use lockstep_core::StateMachine;
 use lockstep_feed::order_tracker::{LIFE_BEFORE, LiveOrder, OrderKey, OrderTracker};
 use lockstep_journal::BatchHeader;
 use lockstep_record::command::{CancelOrder, DefineSession, EnterOrder, ModifyOrder, ReplaceOrder};
-use lockstep_record::event::{CancelReason, Control, Delivery, Event, EventSink};
+use lockstep_record::event::{CancelReason, Control, Delivery, Event, EventSink, RejectingRule};
 use lockstep_record::{ClientOrderId, InstrumentId, Kind, Locate, Record, Scale, Sequence};
 use lockstep_runtime::fatal::ExitCode;
 use lockstep_runtime::notation::utc::Utc;
@@ -282,6 +282,8 @@ struct Now {
     record: Vec<u64>,
     /// The record's chain, if it is a requested one.
     chain: Option<u64>,
+    /// The name and the number of the order rule that has refused the record's request.
+    rule: Option<(String, u32)>,
 }
 
 /// Prints the chains.
@@ -352,7 +354,10 @@ impl<W: Write> Printer<'_, W> {
 
     fn print_event(&mut self, chain: u64, to: &Delivery, event: &Event<'_>, order: Option<&LiveOrder>) {
         let timestamp = self.now.batch.map_or(0, |batch| batch.timestamp);
-        let named = event_fields(event);
+        let mut named = event_fields(event);
+        if let (Event::Rejected(_) | Event::Canceled(_), Some((name, number))) = (event, self.now.rule.take()) {
+            named.extend([("rule", name.into()), ("rule_number", number.into())]);
+        }
         let scale = order.map(|order| order.scale);
         let open = order.map(|order| ("open", Value::from(order.open.0)));
         let all: fields::Fields = named.iter().cloned().chain(open).collect();
@@ -459,6 +464,7 @@ impl<W: Write> EventSink for Printer<'_, W> {
         self.tracker.record(sequence.0);
         self.now.sequence = sequence.0;
         self.now.chain = self.chain_of(sequence.0, record);
+        self.now.rule = None;
         self.now.record.clear();
         self.now.record.extend(record.bytes().as_chunks().0.iter().map(|word| u64::from_ne_bytes(*word)));
         let live = self.keys.keys().filter_map(|key| self.tracker.get(key));
@@ -497,6 +503,10 @@ impl<W: Write> EventSink for Printer<'_, W> {
         if let Some(chain) = chain {
             self.print_event(chain, to, &event, None);
         }
+    }
+
+    fn rejected_by(&mut self, rule: RejectingRule<'_>) {
+        self.now.rule = self.now.chain.map(|_| (rule.name.to_owned(), rule.number));
     }
 
     fn control(&mut self, control: &Control) {

@@ -14,7 +14,7 @@ use lockstep_pipeline::timeline;
 use lockstep_record::codes::{entry_state, scope, trading_state};
 use lockstep_record::command::{
     ActivateFeature, CancelTransfer, DefineFirm, DefineInstrument, DefineSession, OperatorMassCancel, RevertFeature,
-    SetEntryState, SetInstrumentState, Transfer,
+    SetEntryState, SetInstrumentState, SetRuleFields, Transfer,
 };
 use lockstep_record::event::{Event, SystemEventCode};
 use lockstep_record::ouch::side;
@@ -123,11 +123,12 @@ impl Names {
     }
 
     /// A transfer, a key's revocation, or a change of a trading state or of order entry, as the `lockstep admin`
-    /// command that repeats it, and a mass cancel or a change of a feature in words. Any other record as its kind and
-    /// its fields, omitting the parts in `without`.
+    /// command that repeats it, new values of a rule's fields as the `lockstep rule` command, and a mass cancel or a
+    /// change of a feature in words. Any other record as its kind and its fields, omitting the parts in `without`.
     pub fn command(&self, record: &Record<'_>, scale: Option<Scale>, without: &[PartTag]) -> String {
         let words =
             self.emergency_command(record).or_else(|| self.transfer(record)).or_else(|| self.mass_cancel(record));
+        let words = words.or_else(|| self.rule_fields(record));
         if let Some(command) = words.or_else(|| revocation(record)).or_else(|| self.feature_change(record, without)) {
             return command;
         }
@@ -197,6 +198,16 @@ impl Names {
         } else {
             format!("number {id} of the wallet's series {series} ({action} {amount} {asset})")
         })
+    }
+
+    fn rule_fields(&self, record: &Record<'_>) -> Option<String> {
+        let it = SetRuleFields::from_archived(record.body::<SetRuleFields>()?);
+        let values = String::from_utf8_lossy(record.parts().find(PartTag::RULE_FIELDS)?.value);
+        let owner = match it.firm {
+            0 => format!("--symbol {}", self.name("instrument", it.instrument)),
+            firm => format!("--firm {}", self.name("firm", firm)),
+        };
+        Some(format!("rule set {} {} {owner}", it.rule, escaped(&values)))
     }
 
     fn mass_cancel(&self, record: &Record<'_>) -> Option<String> {

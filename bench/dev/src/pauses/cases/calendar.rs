@@ -1,6 +1,6 @@
 //! Trading days, schedules, contracts, terms and logins.
 
-use super::features::{define_rules, delete_rules, swap_rules};
+use super::features::{define_rules, delete_named_rules, delete_rules, deploy_named_rules, swap_rules};
 use super::trading::{RESUME_ALL, list_unfunded};
 use crate::pauses::case::{Case, Start, case};
 use crate::pauses::definition::instrument;
@@ -83,6 +83,12 @@ pub const CASES: &[Case] = &[
         .atomic("instrument"),
     case("roll the day, with a rule and schedules that keep trading", &[], |venue| roll_with_schedules(venue, 0))
         .atomic("instrument"),
+    case("roll the day, with four rules", &[], |venue| {
+        deploy_named_rules(venue)?;
+        venue.measure_items(venue.size.instruments, roll)?;
+        delete_named_rules(venue)
+    })
+    .atomic("instrument"),
     case("5,000 contracts expire at one time", &[], |venue| {
         let ids = list_contracts(venue, venue.size.contracts())?;
         venue.measure_items(venue.size.contracts(), |venue| venue.wait(SECOND))?;

@@ -5,7 +5,7 @@ use crate::pauses::definition::define_instruments;
 use crate::pauses::order::Order;
 use crate::pauses::venue::{OPERATOR, Venue};
 use anyhow::{Result, ensure};
-use lockstep_core::{OVERRIDES_MAX, RULES_MAX};
+use lockstep_core::{OVERRIDES_MAX, RULE_SLOTS, RULES_MAX};
 use lockstep_record::PartTag;
 use lockstep_record::command::Handover;
 use lockstep_record::ouch::customer;
@@ -128,6 +128,22 @@ pub const CASES: &[Case] = &[
         ensure!(venue.machine().rules().len() == RULES_MAX, "no rule was evicted");
         delete_rules(venue)
     }),
+    case("deploy and switch off four named rules", &[], |venue| {
+        venue.measure(|venue| {
+            deploy_named_rules(venue)?;
+            delete_named_rules(venue)
+        })
+    }),
+    case("set a rule's fields during a conversion", &["set_rule_fields", "SetRuleFields"], |venue| {
+        deploy_named_rules(venue)?;
+        let (firm, symbol) = (venue.size.firms, format!("I{}", venue.size.instruments));
+        let values = |scope| Vec::from_iter((1..=4).map(|it| json!({"name": format!("{scope}_{it}"), "value": "2.5"})));
+        venue.measure_during_slices(|venue| {
+            venue.admin(json!({"set_rule_fields": {"rule": 2, "firm": firm, "values": values("firm")}}))?;
+            venue.admin(json!({"set_rule_fields": {"rule": 2, "symbol": symbol, "values": values("instrument")}}))
+        })?;
+        delete_named_rules(venue)
+    }),
     case("revert a feature that the deep book uses", &[], |venue| {
         venue.activate("professional_customers", "on")?;
         venue.enter(venue.size.deep, |level| {
@@ -182,16 +198,41 @@ pub fn define_rules(venue: &mut Venue) -> Result<()> {
     (1..=RULES_MAX).try_for_each(|number| define_rule(venue, number))
 }
 
-/// Stores a rule with as many fields as possible, each of which is computed at a swap and on a new day.
 fn define_rule(venue: &mut Venue, number: usize) -> Result<()> {
-    let mut source = "version 2\n".to_owned();
-    if number > 1 {
-        source += &format!("upgrades {}\n", number - 1);
+    define_large_rule(venue, "version 2", (number > 1).then(|| number - 1))
+}
+
+/// Puts a rule in force in every slot, and upgrades it.
+pub fn deploy_named_rules(venue: &mut Venue) -> Result<()> {
+    venue.activate("rules", "on")?;
+    venue.activate("named_rules", "on")?;
+    for slot in 0..RULE_SLOTS {
+        let first = 2 * slot + 1;
+        for (number, upgrades) in [(first, None), (first + 1, Some(first))] {
+            define_large_rule(venue, &format!("rule r{slot}"), upgrades)?;
+            venue.activate(&format!("r{slot}"), &number.to_string())?;
+        }
     }
+    ensure!(venue.machine().rules_in_force().count() == RULE_SLOTS, "a slot is free");
+    Ok(())
+}
+
+pub fn delete_named_rules(venue: &mut Venue) -> Result<()> {
+    for slot in 0..RULE_SLOTS {
+        venue.admin(json!({"revert_feature": {"name": format!("r{slot}"), "default": true, "discard_state": true}}))?;
+    }
+    venue.revert("named_rules")?;
+    venue.revert("rules")
+}
+
+/// Stores a rule with as many fields as possible, each of which is computed at a swap and on a new day.
+fn define_large_rule(venue: &mut Venue, first_line: &str, upgrades: Option<usize>) -> Result<()> {
+    let mut source = format!("{first_line}\n");
+    source.extend(upgrades.map(|old| format!("upgrades {old}\n")));
     for scope in ["firm", "instrument"] {
         for field in (1..=4).map(|index| format!("{scope}_{index}")) {
             source += &format!("state {field}: number = 1 per {scope}\non day {field} = {field} * 0.5\n");
-            if number > 1 {
+            if upgrades.is_some() {
                 source += &format!("migrate {field} = old.{field} * 2 + 1\n");
             }
         }
@@ -220,7 +261,7 @@ fn swap_all_rules(venue: &mut Venue) -> Result<()> {
 }
 
 pub fn delete_rules(venue: &mut Venue) -> Result<()> {
-    if venue.machine().rule_in_force().is_some() {
+    if venue.machine().rule_in_force(0).is_some() {
         venue.revert("order_rule")?;
     }
     venue.revert("rules_2")?;

@@ -470,16 +470,20 @@ commands! {
 
         /// Type-check and store an order rule; requires the feature `rules`.
         ///
-        /// The reply has its number in `rule`. It has no effect until the feature `order_rule` is activated with that
-        /// value.
+        /// The reply has its number in `rule`. It has no effect until `activate_feature` has that value, and the rule's
+        /// name or, for an unnamed rule, `order_rule`.
         #[command(skip)]
         DefineRule(DefineRule) -> CommandResult, OPERATE.verify("rule show");
+
+        /// Set fields of an order rule for one firm or instrument; requires the feature `named_rules`.
+        #[command(skip)]
+        SetRuleFields(SetRuleFields) -> CommandResult, OPERATE.verify("rule show");
 
         /// The stored order rules, by number.
         #[command(skip)]
         ShowRules -> Vec<RuleView>, VIEW;
 
-        /// The state of the order rule in force, for one instrument, all instruments or all firms; empty without a
+        /// The state of an order rule in force, for one instrument, all instruments or all firms; empty without a
         /// rule.
         #[command(skip)]
         ShowRuleState(ShowRuleState) -> Vec<RuleStateView>, VIEW;

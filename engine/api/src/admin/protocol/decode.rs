@@ -1,6 +1,6 @@
 //! Decodes responses, including those of a later release, whose replies may have fields that this one does not know.
 
-use super::{FeatureGuard, FeatureValue, OrderCursor, Outcome, Reply, Response};
+use super::{FeatureGuard, FeatureValue, OrderCursor, Outcome, Reply, Response, SetRuleFields};
 use crate::config::definition::{InstrumentFields, ScheduleTimes, TickBand};
 use crate::keys::keys;
 use serde::de::DeserializeOwned;
@@ -55,6 +55,7 @@ fn strict_keys(field: &str) -> Option<Vec<&'static str>> {
         "feature" => Some(keys::<FeatureValue>()),
         "guards" => Some(keys::<FeatureGuard>()),
         "next" => Some(keys::<OrderCursor>()),
+        "rule_fields" => Some(keys::<SetRuleFields>()),
         "schedule" => Some(keys::<ScheduleTimes>()),
         "tick_bands" => Some(keys::<TickBand>()),
         _ => None,
@@ -108,7 +109,7 @@ mod tests {
             compare("", (command.reply_schema)(&mut generator).as_value(), &mut strict_fields);
         }
         assert!(generator.definitions().is_empty(), "a recursive type was not compared");
-        let expected = ["definition", "feature", "guards", "next", "schedule", "tick_bands"];
+        let expected = ["definition", "feature", "guards", "next", "rule_fields", "schedule", "tick_bands"];
         assert_eq!(Vec::from_iter(strict_fields), expected);
     }
 }

@@ -13,7 +13,7 @@ use std::str::FromStr;
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct FeatureValue {
-    /// The feature.
+    /// The feature, or the name of an order rule.
     #[arg(skip)]
     pub name: String,
     /// `50000`, `on`, or a price such as `199.99`.
@@ -39,6 +39,10 @@ pub struct FeatureValue {
     #[arg(long, value_name = "NODE")]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub without: Vec<u64>,
+    /// Consent that an order rule loses state. The node requires it once the feature `named_rules` is active.
+    #[arg(skip)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub discard_state: bool,
 }
 
 const GUARD_HELP: &str = "Revert the change automatically if it causes too many events; at most four guards: \
@@ -50,7 +54,7 @@ const GUARD_HELP: &str = "Revert the change automatically if it causes too many 
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct RevertFeature {
-    /// The feature.
+    /// The feature, or the name of an order rule.
     pub name: String,
     /// Revert only this instrument's override.
     #[arg(long, conflicts_with = "at")]
@@ -68,13 +72,17 @@ pub struct RevertFeature {
     #[arg(long, conflicts_with_all = ["at", "default"])]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub planned: bool,
+    /// For an order rule: discard for good whatever state the revert does not keep.
+    #[arg(long, conflicts_with = "planned")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub discard_state: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Args)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct FinaliseFeature {
-    /// The feature.
+    /// The feature, or the name of an order rule.
     pub name: String,
 }
 
@@ -82,8 +90,11 @@ pub struct FinaliseFeature {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ConfirmFeature {
-    /// The feature. Omit it to confirm the return to a single operator.
-    #[arg(required = true, help = "The feature, or `operators` to confirm the return to a single operator")]
+    /// The feature, or the name of an order rule. Omit it to confirm the return to a single operator.
+    #[arg(
+        required = true,
+        help = "The feature, a rule's name, or `operators` to confirm the return to a single operator"
+    )]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
     /// Confirm only the request with this sequence, so that an unseen request cannot be confirmed by accident.
@@ -214,6 +225,9 @@ pub enum FeatureEvent {
 pub struct FeatureView {
     pub number: u32,
     pub name: String,
+    /// The name of the order rule that the feature has in force, or else has scheduled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rule_name: Option<String>,
     pub description: String,
     /// `flag`, `number` or `price`.
     #[serde(rename = "type")]
@@ -291,15 +305,29 @@ pub struct OverrideView {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct PendingChange {
     pub action: PendingAction,
-    /// What the activation or revert will set; for `finalise`, the current value. Absent for `one_operator`.
+    /// What the activation or revert will set; for `finalise` and `set_rule_fields`, the current value. Absent for
+    /// `one_operator`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feature: Option<FeatureValue>,
+    /// The name of the order rule that it concerns.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rule_name: Option<String>,
+    /// For `set_rule_fields`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rule_fields: Option<super::SetRuleFields>,
     /// The requesting operator.
     pub by: String,
     /// The sequence of the request.
     pub record: u64,
     /// When the request expires.
     pub until: u64,
+}
+
+impl PendingChange {
+    /// The argument of `lockstep feature confirm`: a rule's name, a feature's, or `operators`.
+    pub fn name(&self) -> &str {
+        self.rule_name.as_ref().or(self.feature.as_ref().map(|it| &it.name)).map_or("operators", String::as_str)
+    }
 }
 
 /// The kind of a pending change. `one_operator` is the return to a single operator.
@@ -311,6 +339,7 @@ pub enum PendingAction {
     Revert,
     Finalise,
     OneOperator,
+    SetRuleFields,
 }
 
 /// The approval rule for feature changes.

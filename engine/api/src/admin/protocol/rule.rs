@@ -1,6 +1,6 @@
-//! The arguments and replies of commands about order rules. The feature `order_rule` puts a rule in force.
+//! The arguments and replies of commands about order rules. A feature puts a rule in force.
 
-use super::SinceView;
+use super::{IdOrName, SinceView};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,6 +15,9 @@ pub struct DefineRule {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ShowRuleState {
+    /// The number of a rule in force. Default: the value of the feature `order_rule`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rule: Option<u32>,
     /// The instrument's symbol or name. Default: all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub symbol: Option<String>,
@@ -23,13 +26,52 @@ pub struct ShowRuleState {
     pub firms: bool,
 }
 
+/// New values for fields of a rule's state, for either one firm or one instrument.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct SetRuleFields {
+    /// The rule's number. It must be in force, so the values cannot reach another version.
+    pub rule: u32,
+    /// The firm, by id or code.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub firm: Option<IdOrName>,
+    /// The instrument's symbol or name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub symbol: Option<String>,
+    /// They take effect together.
+    pub values: Vec<RuleValue>,
+}
+
+impl SetRuleFields {
+    /// Describes the change, as in `blocked=false of rule 7 for firm ALFA`.
+    pub fn text(&self) -> String {
+        let values = Vec::from_iter(self.values.iter().map(|it| format!("{}={}", it.name, it.value))).join(" ");
+        let owner = match &self.firm {
+            Some(IdOrName::Id(id)) => format!("firm {id}"),
+            Some(IdOrName::Name(code)) => format!("firm {}", IdOrName::argument(code)),
+            None => self.symbol.clone().unwrap_or_default(),
+        };
+        format!("{values} of rule {} for {owner}", self.rule)
+    }
+}
+
 /// A stored order rule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RuleView {
-    /// The value of the feature `order_rule` that puts it in force.
+    /// The value of a feature that puts it in force. Each version of a rule has its own.
     pub number: u32,
+    /// From `rule NAME`. The feature commands accept it instead of the feature's name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
     pub status: RuleStatus,
+    /// The feature to which the status refers. Absent if the rule is only defined.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub feature: Option<String>,
+    /// Its operations and literals, of which all rules together may have 400.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub size: Option<u32>,
     /// The version of the rule language.
     pub language: u32,
     /// The rule whose state it migrates.
@@ -68,7 +110,7 @@ pub struct RuleField {
     pub value_type: String,
 }
 
-/// An instrument's or a firm's state under the rule in force.
+/// An instrument's or a firm's state under a rule in force.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RuleStateView {

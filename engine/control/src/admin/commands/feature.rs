@@ -3,11 +3,12 @@
 mod change;
 mod explain;
 mod orders;
+mod rule_names;
 mod state;
 pub(crate) mod warnings;
 
 pub use orders::orders_in;
-pub(in crate::admin) use state::{all, operators};
+pub(in crate::admin) use state::{FeatureSnapshot, all, operators};
 pub use state::{features_in, operators_in, symbol_of};
 
 use crate::admin::records::malformed;
@@ -23,14 +24,13 @@ use lockstep_record::command as body;
 use lockstep_record::event::Refusal;
 use lockstep_record::{InstrumentId, PartTag, Timestamp};
 use lockstep_runtime::notation::{feature_value, parse_feature_value};
-use state::FeatureSnapshot;
 use warnings::Effects;
 
 use explain::Explainer;
 
 fn feature_of(name: &str) -> Result<&'static Feature, Problem> {
     let unknown = || {
-        let what = format!("no feature {name:?}; `lockstep feature list` shows those that this node supports");
+        let what = format!("no feature or rule {name:?}; `lockstep feature list` shows those of this node");
         views::not_found(what)
     };
     Feature::of_name(name).ok_or_else(unknown)
@@ -239,7 +239,7 @@ impl Validation {
         let mut warnings = self.effects.map_or_else(Vec::new, Effects::warnings);
         warnings.extend(self.guard_warnings);
         FeatureChecked {
-            name: wanted.name.clone(),
+            name: current.name_in(&command).unwrap_or(&wanted.name).to_owned(),
             before: self.before,
             after: self.after,
             refusal,
@@ -271,8 +271,16 @@ async fn check(
     Ok((validation.view(explainer, wanted, &current), refusal))
 }
 
+/// The feature of an activation, in a state that a tool has replayed from the log. Replaces a rule's name by it.
+pub fn feature_in(machine: &StateMachine, wanted: &mut FeatureValue) -> Result<&'static Feature, Problem> {
+    rule_names::resolve_activation(machine, wanted)?;
+    feature_of(&wanted.name)
+}
+
 /// Validates an activation against a state that a tool has replayed from the log.
 pub fn check_in(machine: &StateMachine, wanted: &FeatureValue) -> Result<FeatureChecked, Problem> {
+    let wanted = &mut wanted.clone();
+    rule_names::resolve_activation(machine, wanted)?;
     let explainer = Explainer { day: &DayConfig::default(), by: &[] };
     let mut validation = validate(machine, wanted)?;
     while !validation.is_complete() {

@@ -9,6 +9,7 @@ mod define;
 pub(crate) mod feature;
 mod payout;
 pub(crate) mod rule;
+mod rule_fields;
 pub mod seed;
 mod suspension;
 pub(crate) mod transfer;

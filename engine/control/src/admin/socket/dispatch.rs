@@ -83,7 +83,6 @@ impl CommandContext {
     }
 
     async fn reply(&mut self, command: &Command, identity: &str) -> Result<Reply, Problem> {
-        self.check_own_support(command)?;
         self.audit(command, identity).await?;
         self.check_suspension(command)?;
         if command.has_effect() {
@@ -115,6 +114,7 @@ impl CommandContext {
             | Command::ConfirmFeature(_)
             | Command::SetFeatureOperators(_) => self.change_feature(command, identity).await?.into(),
             Command::DefineRule(define) => self.define_rule(define, identity).await?.into(),
+            Command::SetRuleFields(set) => Box::pin(self.set_rule_fields(set, identity)).await?.into(),
             Command::ShowRules => rule::all(queries).await?.into(),
             Command::Enable(Scope { venue: true, session: None, firm: None }) => {
                 let may_have_lost_data = self.ledger_fault() != Some(LedgerFault::Booked);

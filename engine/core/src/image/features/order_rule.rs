@@ -1,4 +1,4 @@
-//! The section `Rules`: the stored order rules, and the state of each instrument and firm under the one in force.
+//! The section `Rules`: the stored order rules, and the state of each instrument and firm under those in force.
 //!
 //! A rule is stored as its source, and checked again when it is read.
 
@@ -7,7 +7,9 @@ use crate::image::Loaded;
 use crate::image::walk::{Reader, Walk, Writer};
 use crate::image::{LoadError, StateMachine};
 use crate::state::features::active::Since;
-use crate::state::features::order_rule::{OrderRules, RULES_MAX, StoredRule};
+use crate::state::features::order_rule::{OrderRules, RULES_MAX};
+use crate::state::features::stored_rule::StoredRule;
+use crate::state::features::values::RULE_SLOTS;
 use alloc::vec::Vec;
 use lockstep_record::{FirmId, Locate};
 use lockstep_rule::{Rule, SOURCE_BYTES_MAX, Schema, Schemas, Scope, State, Version};
@@ -27,11 +29,12 @@ impl StateMachine {
     pub(crate) fn write_rules(&self, writer: &mut Writer<'_>) {
         let OrderRules {
             stored,
-            in_force: _, // follows from the feature `order_rule`
+            slots: _,    // written instrument by instrument, and firm by firm
+            in_force: _, // follows from the features
             updates_at_trades: _,
-            trade: _,       // scratch space
-            instruments: _, // written instrument by instrument
-            firms: _,       // written firm by firm
+            is_converting: _,
+            trade: _,     // scratch space
+            rehearsed: _, // a rehearsal writes no image
         } = &self.order_rules;
         writer.put(stored.len() as u32);
         for &StoredRule { number, since, ref rule } in stored {
@@ -44,16 +47,16 @@ impl StateMachine {
         self.firms.defined().for_each(|(firm, _)| self.write_firm_rule_state(firm, writer));
     }
 
-    /// Writes nothing unless the rule in force has fields for firms.
+    /// Writes the state under each rule in force that has fields for firms, by slot.
     pub(crate) fn write_firm_rule_state(&self, firm: FirmId, writer: &mut Writer<'_>) {
-        if let Some(state) = self.order_rules.firm_state(firm) {
+        for state in (0..RULE_SLOTS).filter_map(|slot| self.order_rules.firm_state(slot, firm)) {
             writer.bytes(&mut state.to_bytes());
         }
     }
 
-    /// Writes nothing unless a rule is in force.
+    /// Writes the state under each rule in force, by slot.
     pub(crate) fn write_rule_state(&self, id: Locate, writer: &mut Writer<'_>) {
-        if let Some(state) = self.order_rules.state(id) {
+        for state in (0..RULE_SLOTS).filter_map(|slot| self.order_rules.state(slot, id)) {
             writer.bytes(&mut state.to_bytes());
         }
     }
@@ -67,28 +70,22 @@ impl StateMachine {
         }
         let rules = &mut self.order_rules;
         rules.stored = (0..count).map(|_| read_rule(reader)).collect::<Result<_, _>>()?;
-        rules.set_in_force(self.features.order_rule);
-        if self.features.rules_2 {
-            rules.firms.grow(self.bounds.firms_max, &mut || ());
-        }
-        let Some(index) = rules.in_force else {
-            return Ok(());
-        };
-        rules.instruments.grow(self.bounds.instruments_max, &mut || ());
-        let schemas = *rules.stored[index].rule.schemas();
-        for id in self.instruments.defined() {
-            *rules.instruments.get_mut(&rules.stored, id.0) = read_state(reader, &schemas[Scope::Instrument])?;
-        }
-        if schemas[Scope::Firm].is_empty() {
-            return Ok(());
-        }
-        for (firm, _) in self.firms.defined() {
-            let state = rules.firms.find_mut(&rules.stored, firm.0);
-            let state = state.ok_or_else(|| reader.invalid("a firm has a state without the feature `rules_2`"))?;
-            *state = read_state(reader, &schemas[Scope::Firm])?;
-        }
-        Ok(())
+        rules.set_in_force(self.features.order_rules);
+        self.instruments.defined().try_for_each(|id| read_states(reader, rules, Scope::Instrument, id.0))?;
+        self.firms.defined().try_for_each(|(firm, _)| read_states(reader, rules, Scope::Firm, firm.0))
     }
+}
+
+/// Reads the states of one instrument or firm.
+fn read_states(reader: &mut Reader<'_>, rules: &mut OrderRules, scope: Scope, id: u32) -> Loaded {
+    for slot in &mut *rules.slots {
+        let Some(index) = slot.in_force else { continue };
+        let schema = &rules.stored[index].rule.schemas()[scope];
+        if scope == Scope::Instrument || !schema.is_empty() {
+            *slot.states_mut(scope).get_mut(&rules.stored, id) = read_state(reader, schema)?;
+        }
+    }
+    Ok(())
 }
 
 fn read_state(reader: &mut Reader<'_>, schema: &Schema) -> Result<State, LoadError> {

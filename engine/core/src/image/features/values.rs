@@ -23,7 +23,8 @@ pub(crate) fn walk_features(walk: &mut impl Walk, features: &mut Features) {
         attribution: _,
         work_max: _,
         rules: _,
-        order_rule: _,
+        order_rules: _,
+        has_order_rule: _,
         reject_reasons: _,
         market_status: _,
         funds: _,
@@ -34,6 +35,7 @@ pub(crate) fn walk_features(walk: &mut impl Walk, features: &mut Features) {
         rules_2: _,
         corrections_0_4: _,
         corrections_0_5: _,
+        named_rules: _,
         #[cfg(feature = "future")]
             orders_max: _,
         fast_quantity_max: _, // calculated

@@ -27,7 +27,7 @@ impl StateMachine {
             self.counters.silent += 1;
             return;
         }
-        match self.new_open(slot, Quantity(body.quantity.to_native())) {
+        match self.new_open(slot, Quantity(body.quantity.to_native()), out.sink) {
             Some(Quantity::ZERO) => self.cancel_found(slot, Some(bucket), CancelReason::User, out),
             Some(open) => {
                 let canceled = Canceled {
@@ -70,9 +70,9 @@ impl StateMachine {
 
     /// The open quantity if the total of the replace chain becomes `total`. `None` if that is not a
     /// reduction or not a multiple of the lot size. An expired order has none left, and neither has one that may not
-    /// be so small.
+    /// be so small. `sink` is told if an order rule decides that.
     #[inline(always)]
-    pub(crate) fn new_open(&mut self, slot: u32, total: Quantity) -> Option<Quantity> {
+    pub(crate) fn new_open(&mut self, slot: u32, total: Quantity, sink: &mut impl EventSink) -> Option<Quantity> {
         let order = self.pool.order(slot);
         if total <= order.executed || self.is_expired(slot) {
             return Some(Quantity::ZERO);
@@ -83,7 +83,7 @@ impl StateMachine {
             return None;
         }
         let too_far = (self.features.reduced_percent_min != 0 && self.is_reduced_too_far(slot, total))
-            || (self.features.corrections_0_3 && self.is_reduction_refused(slot, total));
+            || (self.features.corrections_0_3 && self.is_reduction_refused(slot, total, sink));
         Some(if too_far { Quantity::ZERO } else { open })
     }
 

@@ -37,7 +37,7 @@ impl StateMachine {
         let firm = FirmId(body.firm.to_native());
         self.reserve_code(firm, body.code);
         if !self.firms.is_defined(firm) {
-            self.order_rules.reset_firm_state(firm);
+            self.order_rules.reset_states(lockstep_rule::Scope::Firm, firm.0);
         }
         self.firms.set_code(firm, body.code);
         self.apply_firm_default(firm);

@@ -23,7 +23,7 @@ impl StateMachine {
         self.purge_positions_at(locate);
         self.remove_directory_entry(locate);
         self.instruments.list(id, locate);
-        self.order_rules.reset_state(locate);
+        self.order_rules.reset_states(lockstep_rule::Scope::Instrument, locate.0);
         out.sink.listed(id, locate);
         locate
     }

@@ -1,7 +1,7 @@
 //! The two-person rule: a second operator confirms a rule change, if the venue requires it.
 //!
-//! Activation needs two operators, as does finalisation, which is irreversible. So does every
-//! revert, except a prompt undo of the latest change, which must be fast (`revert.rs`).
+//! An activation needs two operators, as do a finalisation and new values for the fields of an order rule. So does
+//! every revert, except a prompt undo of the latest change, which must be fast (`revert.rs`).
 
 use crate::error::ApplyError;
 use crate::matching::reports::outbox::Outbox;
@@ -9,7 +9,7 @@ use crate::state::features::confirmation::UnconfirmedChange;
 use crate::state::machine::StateMachine;
 use lockstep_record::command::{
     ActivateFeature, ArchivedActivateFeature, ArchivedConfirmFeature, ArchivedFinaliseFeature,
-    ArchivedSetFeatureOperators, FinaliseFeature, RevertFeature,
+    ArchivedSetFeatureOperators, FinaliseFeature, RevertFeature, SetRuleFields,
 };
 use lockstep_record::event::{EventSink, Refusal};
 use lockstep_record::{PartTag, Record};
@@ -111,6 +111,8 @@ impl StateMachine {
             self.finalise_feature(body, out)
         } else if let Some(body) = wanted.body::<RevertFeature>() {
             self.revert_feature(&wanted, body, out)
+        } else if let Some(body) = wanted.body::<SetRuleFields>() {
+            self.set_rule_fields(&wanted, body, out)
         } else {
             self.confirmation.is_needed = false;
             Ok(())
@@ -135,7 +137,10 @@ impl StateMachine {
     /// Drops the pending change if its instrument no longer exists.
     pub(crate) fn drop_pending_for_retired(&mut self) {
         let pending = self.pending_change();
-        let instrument = pending.map_or(0, |pending| target_of(&pending.record()).1);
+        let instrument = pending.map_or(0, |pending| match pending.record().body::<SetRuleFields>() {
+            Some(body) => body.instrument.to_native(),
+            None => target_of(&pending.record()).1,
+        });
         if instrument != 0 && !self.instruments.is_defined(self.locate(instrument)) {
             self.confirmation.pending = None;
         }
@@ -150,6 +155,9 @@ fn target_of(record: &Record<'_>) -> (u32, u32) {
         (body.feature.to_native(), body.instrument.to_native())
     } else if let Some(body) = record.body::<RevertFeature>() {
         (body.feature.to_native(), body.instrument.to_native())
+    } else if let Some(body) = record.body::<SetRuleFields>() {
+        // A rule has no override for an instrument, so the request is withdrawn like any change of the rule.
+        (body.feature.to_native(), 0)
     } else {
         (0, 0)
     }

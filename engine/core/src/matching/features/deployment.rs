@@ -1,49 +1,108 @@
-//! Defines order rules, and swaps the rule in force together with its state (decision 0117).
+//! Defines order rules, and swaps the rule in a slot together with its state (decisions 0117 and 0175).
 //!
-//! The feature `rules` admits definitions, and the value of the feature `order_rule` is the number of the rule in
-//! force. `order_rule.rs` applies that rule to orders.
+//! The feature `rules` admits definitions, and the value of a slot's feature is the number of the rule in force there.
+//! `order_rule.rs` applies those rules to orders.
 //!
 //! **Invariant:** a swap cannot fail. Migrations are type-checked at the definition, and a rule that a revert, a guard,
 //! a plan or a confirmation can put in force is never evicted.
+//!
+//! **Invariant:** a change of one named rule changes no other, and takes none of the operations that another's revert
+//! or plan needs.
 
 use crate::matching::reports::outbox::Outbox;
 use crate::state::features::active::{PreviousValue, Since};
-use crate::state::features::order_rule::{OrderRules, RULES_MAX, RuleStatus, StoredRule};
-use crate::state::features::registry::{Feature, ORDER_RULE, RULES, RULES_2};
+use crate::state::features::order_rule::{RULE_BUDGET, RULES_MAX};
+use crate::state::features::registry::{Feature, NAMED_RULES, ORDER_RULE, RULES, RULES_2};
+use crate::state::features::stored_rule::{RuleStatus, StoredRule};
+use crate::state::features::values::RULE_SLOTS;
 use crate::state::machine::StateMachine;
 use crate::table::in_steps;
 use lockstep_record::command::{ActivateFeature, ArchivedDefineRule};
 use lockstep_record::event::{EventSink, Refusal};
 use lockstep_record::{Locate, PartTag, Record};
-use lockstep_rule::{Rule, Version};
+use lockstep_rule::{Rule, Scope, Version};
+
+/// The numbers of the rules that one slot uses.
+#[derive(Clone, Copy)]
+pub(crate) struct SlotUse {
+    pub in_force: Option<u32>,
+    pub previous: Option<u32>,
+    pub planned: Option<u32>,
+}
+
+impl SlotUse {
+    pub fn numbers(self) -> impl Iterator<Item = u32> {
+        [self.in_force, self.previous, self.planned].into_iter().flatten()
+    }
+}
 
 impl StateMachine {
     /// The number that the next definition must have. `None` if all numbers are used.
     pub fn next_rule_number(&self) -> Option<u32> {
-        self.order_rules.stored.last().map_or(Some(1), |last| last.number.checked_add(1))
+        self.defined_rules().next_back().map_or(Some(1), |number| number.checked_add(1))
     }
 
-    /// How the stored rule with this number is used.
-    pub fn rule_status(&self, number: u32) -> RuleStatus {
-        let state = self.active.get(Feature::get(ORDER_RULE));
-        let value = u64::from(number);
+    /// The numbers of the stored rules that records have defined, in ascending order.
+    fn defined_rules(&self) -> impl DoubleEndedIterator<Item = u32> {
+        let rules = &self.order_rules;
+        rules.stored.iter().map(|stored| stored.number).filter(|number| Some(*number) != rules.rehearsed.rule)
+    }
+
+    /// How the stored rule with this number is used, and in which slot. An unused rule has none.
+    pub fn rule_status(&self, number: u32) -> (RuleStatus, Option<usize>) {
+        let slot_with =
+            |role: fn(SlotUse) -> Option<u32>| (0..RULE_SLOTS).find(|slot| role(self.slot_use(*slot)) == Some(number));
         let pending = self.pending_change().and_then(|pending| pending.record().body::<ActivateFeature>());
-        if self.features.order_rule == number {
-            RuleStatus::InForce
-        } else if state.planned.is_some_and(|planned| planned.value == Some(value)) {
-            RuleStatus::Planned
-        } else if pending.is_some_and(|body| body.feature == ORDER_RULE && body.value == value) {
-            RuleStatus::Pending
-        } else if self.is_previous_rule(number) {
-            RuleStatus::Previous
-        } else {
-            RuleStatus::Unused
+        let pending = pending.filter(|body| body.value == u64::from(number));
+        let uses = [
+            (RuleStatus::InForce, slot_with(|it| it.in_force)),
+            (RuleStatus::Planned, slot_with(|it| it.planned)),
+            (RuleStatus::Pending, pending.and_then(|body| Feature::of_number(body.feature.to_native())?.rule_slot())),
+            (RuleStatus::Previous, slot_with(|it| it.previous)),
+        ];
+        uses.into_iter().find(|(_, slot)| slot.is_some()).unwrap_or((RuleStatus::Unused, None))
+    }
+
+    pub(crate) fn slot_use(&self, slot: usize) -> SlotUse {
+        let state = self.active.get(Feature::of_rule_slot(slot));
+        let previous = match state.active.map(|active| active.earlier) {
+            Some(PreviousValue::Value(number)) => Some(number as u32),
+            _ => None,
+        };
+        SlotUse {
+            in_force: Some(self.features.order_rules[slot]).filter(|number| *number != 0),
+            previous,
+            planned: state.planned.and_then(|planned| planned.value).map(|number| number as u32),
         }
     }
 
-    fn is_previous_rule(&self, number: u32) -> bool {
-        let active = self.active.get(Feature::get(ORDER_RULE)).active;
-        active.is_some_and(|active| active.earlier == PreviousValue::Value(number.into()))
+    /// The slot in which a rule of this name is in force, planned or the previous one.
+    pub fn rule_slot_of(&self, name: &str) -> Option<usize> {
+        let has_name = |number| self.order_rules.find(number).and_then(Rule::name) == Some(name);
+        (0..RULE_SLOTS).find(|slot| self.slot_use(*slot).numbers().any(has_name))
+    }
+
+    /// The slot in which a rule belongs: that of its name, that of the rule in force which it upgrades, or else a free
+    /// one. `None` if none is free. The first slot is taken last, because an unnamed rule can have no other.
+    pub fn slot_for_rule(&self, rule: &Rule) -> Option<usize> {
+        let Some(name) = rule.name() else {
+            return Some(0);
+        };
+        let upgraded = |number| self.features.order_rules.iter().position(|in_force| *in_force == number);
+        let is_free = |slot: &usize| self.slot_use(*slot).numbers().next().is_none();
+        let free = || (1..RULE_SLOTS).chain([0]).find(is_free);
+        self.rule_slot_of(name).or_else(|| rule.upgrades().and_then(upgraded)).or_else(free)
+    }
+
+    /// A slot's part of [`RULE_BUDGET`]: the size of the largest rule that it has, or can get without an activation.
+    pub fn reserved_operations(&self, slot: usize) -> usize {
+        let rules = self.slot_use(slot).numbers().filter_map(|number| self.order_rules.find(number));
+        rules.map(Rule::size).max().unwrap_or(0)
+    }
+
+    /// Whether the feature that a version of the language needs, besides `rules`, is active.
+    pub fn admits_language(&self, version: Version) -> bool {
+        Feature::of_language(version).is_none_or(|feature| self.features.value(feature) != 0)
     }
 
     /// Stores a rule. It has no effect until it is activated, so it needs no second operator.
@@ -59,10 +118,14 @@ impl StateMachine {
         }
         let source = record.parts().find(PartTag::RULE_SOURCE).ok_or(Refusal::RuleInvalid)?;
         let rule = self.check_rule(source.value).map_err(|_| Refusal::RuleInvalid)?;
-        // Without `rules_2`, a rule of version 2 gets the same refusal as from a release that lacks that feature.
-        let is_version_known = rule.version() == Version::One || self.features.rules_2;
-        if !is_version_known || body.language != rule.version() as u16 {
+        // Without its feature, a rule gets the same refusal as from a release that lacks its version.
+        if !self.admits_language(rule.version()) || body.language != rule.version() as u16 {
             return Err(Refusal::RuleInvalid);
+        }
+        if self.defined_rules().count() == RULES_MAX {
+            let oldest = self.defined_rules().find(|number| self.rule_status(*number).0 == RuleStatus::Unused);
+            let oldest = oldest.expect("the slots cannot use all stored rules");
+            self.order_rules.remove(|stored| stored.number == oldest);
         }
         self.store_rule(number, self.since(out.timestamp), rule);
         Ok(())
@@ -74,93 +137,127 @@ impl StateMachine {
     }
 
     pub(super) fn store_rule(&mut self, number: u32, since: Since, rule: Rule) {
-        if self.order_rules.stored.len() == RULES_MAX {
-            let mut numbers = self.order_rules.stored.iter().map(|stored| stored.number);
-            let oldest = numbers.find(|number| self.rule_status(*number) == RuleStatus::Unused);
-            let oldest = oldest.expect("at most four rules are in use");
-            self.order_rules.remove(|stored| stored.number == oldest);
-        }
         self.order_rules.stored.push(StoredRule { number, since, rule });
     }
 
-    /// Checks whether a rule can replace the one in force. A rule that upgrades another is refused if its migration
+    /// Checks whether a rule can replace the one in a slot. A rule that upgrades another is refused if its migration
     /// would not run, except on the way back from the rule that replaced it.
-    pub(super) fn check_rule_swap(&self, number: u32) -> Result<(), Refusal> {
-        if !self.features.rules {
+    pub(super) fn check_rule_swap(&self, slot: usize, number: u32) -> Result<(), Refusal> {
+        if !self.features.rules || (slot != 0 && !self.features.named_rules) {
             return Err(Refusal::FeatureNeeds);
         }
         let rules = &self.order_rules;
-        let in_force = self.features.order_rule;
-        let upgrades = rules.find(number).ok_or(Refusal::RuleUnknown)?.upgrades();
-        let is_back = self.is_previous_rule(number) || rules.find(in_force).and_then(Rule::upgrades) == Some(number);
-        if is_back || upgrades.is_none_or(|old| old == in_force) { Ok(()) } else { Err(Refusal::RuleUpgrade) }
+        let used = self.slot_use(slot);
+        let rule = rules.find(number).ok_or(Refusal::RuleUnknown)?;
+        let in_force = used.in_force.and_then(|number| rules.find(number));
+        let is_back = used.previous == Some(number) || in_force.and_then(Rule::upgrades) == Some(number);
+        if !is_back && rule.upgrades().is_some_and(|old| Some(old) != used.in_force) {
+            return Err(Refusal::RuleUpgrade);
+        }
+        let holder = in_force.or_else(|| rules.find(used.planned?));
+        // An upgrade can give the unnamed rule a name, and a revert takes it away again. No other swap changes a name.
+        let keeps_name = holder.is_none_or(|holder| match (holder.name(), rule.name()) {
+            (None, Some(_)) => is_back || rule.upgrades().is_some(),
+            (Some(_), None) => is_back,
+            (old, new) => old == new,
+        });
+        let own_slot = rule.name().map_or(Some(0), |name| self.rule_slot_of(name));
+        if !keeps_name || own_slot.is_some_and(|own| own != slot) {
+            return Err(Refusal::RuleName);
+        }
+        let others: usize = (0..RULE_SLOTS).filter(|it| *it != slot).map(|it| self.reserved_operations(it)).sum();
+        // A rehearsal must not refuse the recorded changes of other rules.
+        if others + rule.size() > RULE_BUDGET && rules.rehearsed.slot.is_none() {
+            return Err(Refusal::RuleBudget);
+        }
+        Ok(())
     }
 
-    /// Whether a rule that needs the feature `rules_2` is in force, or could be put in force without an activation.
-    pub(super) fn uses_rule_of_version_2(&self) -> bool {
-        let mut rules = self.order_rules.stored.iter().filter(|stored| stored.rule.version() == Version::Two);
-        rules.any(|stored| self.rule_status(stored.number) != RuleStatus::Unused)
+    /// Whether a rule that needs this feature is in force, or could be put in force without an activation.
+    pub(super) fn uses_language_of(&self, feature: &Feature) -> bool {
+        let mut rules = self.order_rules.stored.iter().filter(|stored| needs(stored, feature));
+        rules.any(|stored| self.rule_status(stored.number).0 != RuleStatus::Unused)
     }
 
     /// Completes a change of a feature's value, if it concerns order rules.
     pub(super) fn follow_rule_feature<S: EventSink>(&mut self, feature: &Feature, out: &mut Outbox<'_, S>) {
+        if let Some(slot) = feature.rule_slot() {
+            return self.swap_rule(slot, out);
+        }
+        // A revert removes every trace of the feature, so that a release without it can load the image.
         match feature.number {
-            ORDER_RULE => self.swap_rule(out),
             RULES if !self.features.rules => self.delete_rules(out),
-            // The table is filled now, so that no swap has to.
-            RULES_2 if self.features.rules_2 => {
-                self.order_rules.firms.grow(self.bounds.firms_max, &mut || out.sink.progress())
-            }
-            RULES_2 => {
-                self.order_rules.firms.clear();
-                self.order_rules.remove(|stored| stored.rule.version() == Version::Two);
+            RULES_2 if !self.features.rules_2 => self.order_rules.remove(|stored| needs(stored, feature)),
+            NAMED_RULES if !self.features.named_rules => {
+                self.order_rules.remove(|stored| needs(stored, feature));
+                self.drop_unconfirmed_fields();
+                self.erase_refusals(&[
+                    Refusal::RuleName,
+                    Refusal::RuleBudget,
+                    Refusal::RuleNotInForce,
+                    Refusal::RuleFields,
+                ]);
             }
             _ => {}
         }
     }
 
-    /// Converts the state of every instrument and firm for the rule that `Features::order_rule` now names.
-    fn swap_rule<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
+    /// Converts the state of every instrument and firm for the rule that the slot's feature now names.
+    fn swap_rule<S: EventSink>(&mut self, slot: usize, out: &mut Outbox<'_, S>) {
         let rules = &mut self.order_rules;
-        let to = rules.index_of(self.features.order_rule);
-        assert_eq!(to.is_some(), self.features.order_rule != 0, "an activated rule is stored");
-        if to.is_none() {
-            rules.instruments.clear();
-        } else if let Some(conversion) = to.and_then(|to| rules.conversion_to(to)) {
-            let progress = &mut || out.sink.progress();
-            rules.instruments.grow(self.bounds.instruments_max, progress);
-            rules.instruments.defer(&rules.stored, conversion);
-            rules.firms.defer(&rules.stored, conversion);
+        let number = self.features.order_rules[slot];
+        if number == 0 {
+            Scope::ALL.into_iter().for_each(|scope| rules.slots[slot].states_mut(scope).abandon());
+        } else if let to = rules.index_of(number).expect("an activated rule is stored")
+            && let Some(conversion) = rules.conversion_to(slot, to)
+        {
+            rules.defer(slot, Scope::Instrument, conversion);
+            if !rules.stored[to].rule.schemas()[Scope::Firm].is_empty() {
+                rules.defer(slot, Scope::Firm, conversion);
+            }
             if !self.features.corrections_0_4 {
                 // The digest of earlier releases has every instrument's new state, so none can wait.
-                rules.instruments.convert_used(&rules.stored, |id| self.instruments.is_defined(Locate(id)), progress);
+                let progress = &mut || out.sink.progress();
+                let states = &mut rules.slots[slot].instruments;
+                states.convert_used(&rules.stored, |id| self.instruments.is_defined(Locate(id)), progress);
                 for id in in_steps(self.instruments.defined(), progress) {
-                    out.digest.rule_state(rules.instruments.get_mut(&rules.stored, id.0));
+                    out.digest.rule_state(states.get_mut(&rules.stored, id.0));
                 }
             }
         }
-        rules.set_in_force(self.features.order_rule);
+        rules.update_is_converting();
+        rules.set_in_force(self.features.order_rules);
     }
 
-    /// Removes every trace of rules from the state, so that a release without them can load its image.
     fn delete_rules<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
-        let OrderRules { mut instruments, mut firms, .. } = core::mem::take(&mut self.order_rules);
-        instruments.clear();
-        firms.clear();
-        self.order_rules = OrderRules { instruments, firms, ..OrderRules::default() };
+        self.order_rules.remove(|_| true);
         // Numbers restart at 1, so an approved change could otherwise put another source in force.
         let feature = Feature::get(ORDER_RULE);
         if self.active.get(feature).planned.is_some() {
             self.drop_plan(feature, Some(Refusal::FeatureNeeds), out);
         }
         self.drop_pending(ORDER_RULE, 0);
-        for refusal in self.command_results.refusals_mut() {
-            if matches!(
-                refusal,
-                Refusal::RuleInvalid | Refusal::RuleNumber | Refusal::RuleUnknown | Refusal::RuleUpgrade
-            ) {
-                *refusal = Refusal::Unspecified;
-            }
+        self.erase_refusals(&[Refusal::RuleInvalid, Refusal::RuleNumber, Refusal::RuleUnknown, Refusal::RuleUpgrade]);
+    }
+
+    /// Removes these reasons from the stored results of commands, because an earlier release does not know them.
+    fn erase_refusals(&mut self, erased: &[Refusal]) {
+        let refusals = self.command_results.refusals_mut().filter(|refusal| erased.contains(refusal));
+        refusals.for_each(|refusal| *refusal = Refusal::Unspecified);
+    }
+}
+
+impl Feature {
+    /// The feature that admits a version of the rule language. The first version needs only `rules`.
+    pub fn of_language(version: Version) -> Option<&'static Self> {
+        match version {
+            Version::One => None,
+            Version::Two => Some(Self::get(RULES_2)),
+            Version::Three => Some(Self::get(NAMED_RULES)),
         }
     }
+}
+
+fn needs(stored: &StoredRule, feature: &Feature) -> bool {
+    Feature::of_language(stored.rule.version()) == Some(feature)
 }

@@ -11,8 +11,7 @@ use crate::state::features::active::{
 };
 use crate::state::features::guard::Guards;
 use crate::state::features::registry::{
-    CORRECTIONS_0_3, CORRECTIONS_0_4, CORRECTIONS_0_5, FUNDS, Feature, INSTRUMENT_LIMITS, ORDER_RULE, PARTITION,
-    REGISTRY,
+    CORRECTIONS_0_3, CORRECTIONS_0_4, CORRECTIONS_0_5, FUNDS, Feature, INSTRUMENT_LIMITS, PARTITION, REGISTRY,
 };
 use crate::state::machine::StateMachine;
 use crate::state::orders::initial_quantity::PREPARATION;
@@ -77,8 +76,8 @@ impl StateMachine {
         if feature.number == PARTITION {
             return self.check_partition(at);
         }
-        if feature.number == ORDER_RULE {
-            return self.check_rule_swap(value as u32);
+        if let Some(slot) = feature.rule_slot() {
+            return self.check_rule_swap(slot, value as u32);
         }
         if !feature.limits_orders() {
             return Ok(());

@@ -9,7 +9,7 @@ use crate::matching::request::aggressor::Aggressor;
 use crate::state::definition::directory::FeatureLimits;
 use crate::state::features::active::PreviousValue;
 use crate::state::features::guard::{Exceeded, Guarded, Guards};
-use crate::state::features::registry::{DISPLAYS_MAX, Feature, ORDER_RULE, PRICE_MAX, QUANTITY_MAX, REGISTRY};
+use crate::state::features::registry::{DISPLAYS_MAX, Feature, PRICE_MAX, QUANTITY_MAX, REGISTRY};
 use crate::state::machine::StateMachine;
 use crate::state::sessions::session::owner_session;
 use lockstep_record::event::{EventSink, FeatureChange, Refusal, RejectReason};
@@ -20,7 +20,7 @@ impl Feature {
     pub fn can_cause(&self, what: Guarded, before: u64, after: u64) -> bool {
         match (what, self.number) {
             (Guarded::Rejects, QUANTITY_MAX | PRICE_MAX | DISPLAYS_MAX) => after < before,
-            (Guarded::Rejects, ORDER_RULE) => after != 0,
+            (Guarded::Rejects, _) if self.rule_slot().is_some() => after != 0,
             (_, QUANTITY_MAX | PRICE_MAX) => after > before,
             _ => false,
         }

@@ -1,19 +1,21 @@
-//! Applies the order rule in force to a new or changed order, a trade and a new day. `deployment.rs` puts a rule in
+//! Applies the order rules in force to a new or changed order, a trade and a new day. `deployment.rs` puts a rule in
 //! force.
 //!
-//! **Invariant:** the rule is the last check, so it can only tighten the others, and a rejected order changes no state.
-//! A rule reads no hidden order, because a reject would reveal it. An instrument's update at a trade gets only what the
-//! market data show, so an auction is one trade for it.
+//! **Invariant:** the rules are the last check, so they can only tighten the others. An order that one rule rejects
+//! changes the state of none. A rule reads no hidden order, because a reject would reveal it. An instrument's update at
+//! a trade gets only what the market data show, so an auction is one trade for it.
 
 use crate::matching::request::admission::OrderRequest;
 use crate::matching::request::options::Options;
 use crate::state::definition::firm::Firms;
 use crate::state::digest::Digest;
-use crate::state::features::order_rule::{Conversion, DayInputs, OrderRules, Routine};
+use crate::state::features::order_rule::OrderRules;
+use crate::state::features::rule_states::{Conversion, DayInputs, Routine};
+use crate::state::features::values::RULE_SLOTS;
 use crate::state::machine::StateMachine;
 use crate::state::market::trading_state::TradingState;
 use crate::table::PREFETCH_DISTANCE;
-use lockstep_record::event::RejectReason;
+use lockstep_record::event::{EventSink, RejectReason, RejectingRule};
 use lockstep_record::ouch::{cross, side, tif};
 use lockstep_record::{FirmId, Locate, Price, Quantity, Side};
 use lockstep_rule::{Inputs, RejectCode, Scope, State, Verdict};
@@ -28,6 +30,13 @@ pub(crate) struct RuleSubject {
     pub firm: FirmId,
     pub instrument: Locate,
     pub is_stop: bool,
+}
+
+/// The verdict of the first rule that rejects an order.
+#[derive(Clone, Copy)]
+pub(crate) struct RuleReject {
+    pub slot: usize,
+    pub reason: RejectReason,
 }
 
 impl StateMachine {
@@ -45,7 +54,7 @@ impl StateMachine {
         RuleSubject { firm, instrument, is_stop }
     }
 
-    /// Evaluates the rule in force, and advances the states if it accepts. The caller must then accept the order.
+    /// Evaluates the rules in force, and advances their states if all accept. The caller must then accept the order.
     #[cold]
     #[inline(never)]
     pub(crate) fn apply_order_rule(
@@ -53,59 +62,78 @@ impl StateMachine {
         subject: RuleSubject,
         request: &OrderRequest,
         digest: &mut Digest,
-    ) -> Result<(), RejectReason> {
+    ) -> Result<(), RuleReject> {
         let is_ignored = cfg!(debug_assertions) && self.capacity.ignores_order_rule;
         if is_ignored {
             return Ok(());
         }
-        let Some(index) = self.order_rules.in_force else {
-            return Ok(());
-        };
-        let inputs = self.order_inputs(index, subject, request);
-        let OrderRules { stored, instruments, firms, .. } = &mut self.order_rules;
-        let instrument = instruments.get_mut(stored, subject.instrument.0);
-        let mut unused;
-        let firm = match firms.find_mut(stored, subject.firm.0) {
-            Some(firm) => firm,
-            None => {
-                unused = State::EMPTY;
-                &mut unused
+        let in_force = self.order_rules.in_force;
+        let reads_quotes = in_force.iter().any(|(_, index)| self.order_rules.stored[index].rule.reads_quotes());
+        let inputs = self.order_inputs(reads_quotes, subject, request);
+        let OrderRules { stored, slots, .. } = &mut self.order_rules;
+        for (at, index) in in_force.iter() {
+            let slot = &mut slots[at];
+            let [instrument, firm] = &mut slot.if_accepted;
+            *instrument = *slot.instruments.get_mut(stored, subject.instrument.0);
+            if !stored[index].rule.schemas()[Scope::Firm].is_empty() {
+                *firm = *slot.firms.get_mut(stored, subject.firm.0);
+            }
+            if let Verdict::Reject(code) = stored[index].rule.evaluate(&inputs, instrument, firm) {
+                return Err(RuleReject { slot: at, reason: reason_of(code) });
+            }
+        }
+        let is_sampled = self.last.reference.is_multiple_of(DIGEST_INTERVAL);
+        let mut keep = |state: &mut State, next: &State| {
+            *state = *next;
+            if is_sampled {
+                digest.rule_state(next);
             }
         };
-        let rule = &mut stored[index].rule;
-        if let Verdict::Reject(code) = rule.evaluate(&inputs, instrument, firm) {
-            return Err(reason_of(code));
-        }
-        if self.last.reference.is_multiple_of(DIGEST_INTERVAL) {
-            digest.rule_state(instrument);
-            if !rule.schemas()[Scope::Firm].is_empty() {
-                digest.rule_state(firm);
+        for (at, index) in in_force.iter() {
+            let slot = &mut slots[at];
+            let [instrument, firm] = &slot.if_accepted;
+            keep(slot.instruments.get_mut(stored, subject.instrument.0), instrument);
+            if !stored[index].rule.schemas()[Scope::Firm].is_empty() {
+                keep(slot.firms.get_mut(stored, subject.firm.0), firm);
             }
         }
         Ok(())
     }
 
-    /// Returns whether the rule that `Features::order_rule` names would accept an order, and changes no state. A guard
-    /// sets that to the previous rule, which then sees the states that a revert would give it.
-    pub(crate) fn would_rule_accept(&mut self, subject: RuleSubject, request: &OrderRequest) -> bool {
-        let Some(index) = self.order_rules.index_of(self.features.order_rule) else {
+    /// Tells the sink which rule causes the Rejected or Canceled that follows.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn report_rejecting_rule(&self, slot: usize, sink: &mut impl EventSink) {
+        let stored = self.order_rules.rule_in(slot).expect("the slot's rule has rejected the order");
+        sink.rejected_by(RejectingRule { slot, number: stored.number, name: stored.label() });
+    }
+
+    /// Returns whether every rule that `Features::order_rules` names would accept an order, and changes no state. A
+    /// guard sets one slot to its previous rule, which then sees the states that a revert would give it.
+    pub(crate) fn would_rules_accept(&mut self, subject: RuleSubject, request: &OrderRequest) -> bool {
+        (0..RULE_SLOTS).all(|slot| self.would_rule_accept(slot, subject, request))
+    }
+
+    /// [`Self::would_rules_accept`] for one slot.
+    pub(crate) fn would_rule_accept(&mut self, slot: usize, subject: RuleSubject, request: &OrderRequest) -> bool {
+        let Some(index) = self.order_rules.index_of(self.features.order_rules[slot]) else {
             return true;
         };
-        let inputs = self.order_inputs(index, subject, request);
+        let inputs = self.order_inputs(self.order_rules.stored[index].rule.reads_quotes(), subject, request);
         let rules = &mut self.order_rules;
-        let conversion = rules.conversion_to(index);
+        let conversion = rules.conversion_to(slot, index);
         let converted = |scope, state| match conversion {
             Some(Conversion { index, routine }) => {
                 routine.run(&rules.stored[index].rule, scope, DayInputs::default(), state)
             }
             None => state,
         };
-        let mut instrument = converted(Scope::Instrument, rules.state(subject.instrument).unwrap_or_default());
-        let mut firm = converted(Scope::Firm, rules.firm_state(subject.firm).unwrap_or_default());
+        let mut instrument = converted(Scope::Instrument, rules.state(slot, subject.instrument).unwrap_or_default());
+        let mut firm = converted(Scope::Firm, rules.firm_state(slot, subject.firm).unwrap_or_default());
         rules.stored[index].rule.evaluate(&inputs, &mut instrument, &mut firm) == Verdict::Accept
     }
 
-    /// Collects the inputs that the trades of one order or auction share. Call it before those trades, if the rule in
+    /// Collects the inputs that the trades of one order or auction share. Call it before those trades, if a rule in
     /// force has an update at trades.
     #[cold]
     #[inline(never)]
@@ -113,36 +141,35 @@ impl StateMachine {
         self.order_rules.trade = Inputs { is_continuous, ..self.instrument_inputs(id) };
     }
 
-    /// Defers the `on day` statements of the rule in force. [`Self::keep_rule_day_inputs`] must follow for each
+    /// Defers the `on day` statements of the rules in force. [`Self::keep_rule_day_inputs`] must follow for each
     /// instrument, before its next order or trade.
     pub(crate) fn begin_rule_day(&mut self) {
-        let Some(index) = self.order_rules.in_force else {
-            return;
-        };
-        let conversion = Conversion { index, routine: Routine::Day(self.applied.timestamp.0) };
-        let OrderRules { stored, instruments, firms, .. } = &mut self.order_rules;
-        if stored[index].rule.updates_at_day(Scope::Instrument) {
-            instruments.complete_day(stored);
-            instruments.defer(stored, conversion);
-        }
-        if stored[index].rule.updates_at_day(Scope::Firm) {
-            firms.defer(stored, conversion);
+        let rules = &mut self.order_rules;
+        for (slot, index) in rules.in_force.iter() {
+            let conversion = Conversion { index, routine: Routine::Day(self.applied.timestamp.0) };
+            if rules.stored[index].rule.updates_at_day(Scope::Instrument) {
+                rules.slots[slot].instruments.complete_day(&rules.stored);
+                rules.defer(slot, Scope::Instrument, conversion);
+            }
+            if rules.stored[index].rule.updates_at_day(Scope::Firm) {
+                rules.defer(slot, Scope::Firm, conversion);
+            }
         }
     }
 
     /// Copies what an instrument's deferred `on day` statements read, if there are any.
     #[inline]
     pub(crate) fn keep_rule_day_inputs(&mut self, id: Locate) {
-        if let Some(index) = self.order_rules.in_force
-            && self.order_rules.stored[index].rule.updates_at_day(Scope::Instrument)
-        {
-            self.directory.warm(Locate(id.0 + PREFETCH_DISTANCE));
-            let inputs = DayInputs {
-                symbol: self.instruments.get(id).symbol,
-                previous_close: self.close_before_day(id),
-                price_decimals: self.directory.get(id).data.scale.price_decimals(),
-            };
-            self.order_rules.instruments.set_day_inputs(id, inputs);
+        for (slot, index) in self.order_rules.in_force.iter() {
+            if self.order_rules.stored[index].rule.updates_at_day(Scope::Instrument) {
+                self.directory.warm(Locate(id.0 + PREFETCH_DISTANCE));
+                let inputs = DayInputs {
+                    symbol: self.instruments.get(id).symbol,
+                    previous_close: self.close_before_day(id),
+                    price_decimals: self.directory.get(id).data.scale.price_decimals(),
+                };
+                self.order_rules.slots[slot].instruments.set_day_inputs(id, inputs);
+            }
         }
     }
 
@@ -161,12 +188,11 @@ impl StateMachine {
     }
 
     #[inline(always)]
-    fn order_inputs(&self, index: usize, subject: RuleSubject, request: &OrderRequest) -> Inputs {
+    fn order_inputs(&self, reads_quotes: bool, subject: RuleSubject, request: &OrderRequest) -> Inputs {
         let id = subject.instrument;
         let instrument = self.instruments.get(id);
         let scale = self.directory.get(id).data.scale;
         let quote = |side| instrument.book.best(side).map(|tick| instrument.grid().price(tick));
-        let reads_quotes = self.order_rules.stored[index].rule.reads_quotes();
         let (bid, ask) = if reads_quotes { (quote(Side::Buy), quote(Side::Sell)) } else { (None, None) };
         Inputs {
             price: (!Price(request.price).means_market(scale)).then_some(request.price),
@@ -195,12 +221,13 @@ impl OrderRules {
     #[cold]
     #[inline(never)]
     pub(crate) fn update_instrument_at_trade(&mut self, id: Locate, price: Price, quantity: Quantity) {
-        let index = self.in_force.expect("a rule has the update");
-        if self.stored[index].rule.updates_at_trade(Scope::Instrument) {
-            self.trade.price = Some(price.0);
-            self.trade.quantity = quantity.0;
-            let state = self.instruments.get_mut(&self.stored, id.0);
-            self.stored[index].rule.update_at_trade(Scope::Instrument, &self.trade, state);
+        self.trade.price = Some(price.0);
+        self.trade.quantity = quantity.0;
+        for (slot, index) in self.in_force.iter() {
+            if self.stored[index].rule.updates_at_trade(Scope::Instrument) {
+                let state = self.slots[slot].instruments.get_mut(&self.stored, id.0);
+                self.stored[index].rule.update_at_trade(Scope::Instrument, &self.trade, state);
+            }
         }
     }
 
@@ -215,14 +242,16 @@ impl OrderRules {
         price: Price,
         quantity: Quantity,
     ) {
-        let index = self.in_force.expect("a rule has the update");
-        if self.stored[index].rule.updates_at_trade(Scope::Firm) {
-            self.trade.price = Some(price.0);
-            self.trade.quantity = quantity.0;
+        self.trade.price = Some(price.0);
+        self.trade.quantity = quantity.0;
+        for (slot, index) in self.in_force.iter() {
+            if !self.stored[index].rule.updates_at_trade(Scope::Firm) {
+                continue;
+            }
             for (firm, is_buy) in [(buyer, true), (seller, false)] {
                 self.trade.firm = codes.code(firm);
                 self.trade.is_buy = is_buy;
-                let state = self.firms.get_mut(&self.stored, firm.0);
+                let state = self.slots[slot].firms.get_mut(&self.stored, firm.0);
                 self.stored[index].rule.update_at_trade(Scope::Firm, &self.trade, state);
             }
         }

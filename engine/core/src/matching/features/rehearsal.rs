@@ -4,11 +4,12 @@
 
 use crate::matching::reports::outbox::Outbox;
 use crate::state::features::guard::Guards;
-use crate::state::features::registry::{Feature, RULES, RULES_2};
+use crate::state::features::registry::{Feature, RULES};
+use crate::state::features::stored_rule::StoredRule;
 use crate::state::machine::StateMachine;
+use alloc::string::String;
 use lockstep_record::event::{EventSink, FeatureChange, NullSink, Refusal};
 use lockstep_record::{InstrumentId, SessionId};
-use lockstep_rule::Version;
 use thiserror::Error;
 
 /// Why [`StateMachine::rehearse_rule`] failed.
@@ -39,6 +40,7 @@ impl StateMachine {
         if instrument == InstrumentId(0) {
             self.check_activation(feature, value, None)?;
             self.change_feature(feature, Some(value), Guards::default(), FeatureChange::Activated, &mut out);
+            self.order_rules.rehearsed.slot = feature.rule_slot();
         } else {
             self.check_override(feature, instrument, value)?;
             self.change_override(feature, instrument, Some(value), FeatureChange::Activated, &mut out)?;
@@ -47,19 +49,26 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Stores an order rule that was never sent, and activates the features that it needs. Returns the value of
-    /// the feature `order_rule` that puts it in force.
-    pub fn rehearse_rule(&mut self, source: &[u8]) -> Result<u32, RuleRefusal> {
+    /// The source with `upgrades` added as a deployment adds it, if the rule can take over the state of its
+    /// predecessor.
+    pub fn source_as_deployed(&self, source: &[u8]) -> Option<String> {
+        let rule = self.check_rule(source).ok()?;
+        let predecessor = self.rule_in_force(self.slot_for_rule(&rule)?).filter(|it| it.rule.name() == rule.name())?;
+        rule.source_upgrading(predecessor.number).filter(|source| self.check_rule(source.as_bytes()).is_ok())
+    }
+
+    /// Stores an order rule that was never sent, and activates the features that it needs. No rule of the log may have
+    /// its `number`.
+    pub fn rehearse_rule(&mut self, source: &[u8], number: u32) -> Result<&StoredRule, RuleRefusal> {
         let rule = self.check_rule(source).map_err(RuleRefusal::Invalid)?;
-        let number = self.next_rule_number().ok_or(RuleRefusal::Refused(Refusal::RuleNumber))?;
-        if !self.features.rules {
-            self.rehearse(Feature::get(RULES), InstrumentId(0), 1).map_err(RuleRefusal::Refused)?;
+        for feature in [Some(Feature::get(RULES)), Feature::of_language(rule.version())].into_iter().flatten() {
+            if self.features.value(feature) == 0 {
+                self.rehearse(feature, InstrumentId(0), 1).map_err(RuleRefusal::Refused)?;
+            }
         }
-        if rule.version() == Version::Two && !self.features.rules_2 {
-            self.rehearse(Feature::get(RULES_2), InstrumentId(0), 1).map_err(RuleRefusal::Refused)?;
-        }
+        self.order_rules.rehearsed.rule = Some(number);
         self.store_rule(number, self.since(self.applied.timestamp), rule);
-        Ok(number)
+        Ok(self.order_rules.stored.last().expect("it was just stored"))
     }
 
     /// Gives a session the outbound stream numbers that it has in `recorded`.

@@ -9,7 +9,9 @@ use crate::state::definition::firm::FirmDefaults;
 use crate::state::definition::reserved::Reserved;
 use crate::state::features::active::{FeatureState, Override, PreviousValue};
 use crate::state::features::guard::Guards;
-use crate::state::features::registry::{CORRECTIONS_0_3, CORRECTIONS_0_4, CORRECTIONS_0_5, FUNDS, Feature, RULES_2};
+use crate::state::features::registry::{
+    CORRECTIONS_0_3, CORRECTIONS_0_4, CORRECTIONS_0_5, FUNDS, Feature, NAMED_RULES, RULES_2,
+};
 use crate::state::machine::StateMachine;
 use crate::state::market::band::ReferenceParameters;
 use crate::state::market::day::ClockChange;
@@ -155,7 +157,7 @@ impl StateMachine {
             return Err(Refusal::FeatureNeeded);
         }
         match feature.number {
-            RULES_2 if self.uses_rule_of_version_2() => Err(Refusal::FeatureNeeded),
+            RULES_2 | NAMED_RULES if self.uses_language_of(feature) => Err(Refusal::FeatureNeeded),
             FUNDS if self.risk.ledger.is_used() => Err(Refusal::FundsInUse),
             CORRECTIONS_0_3 => self.check_corrections_0_3_unused(),
             CORRECTIONS_0_4 => self.check_corrections_0_4_unused(),

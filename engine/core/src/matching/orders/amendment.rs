@@ -11,6 +11,7 @@ use crate::state::machine::StateMachine;
 use crate::state::risk::notional;
 use crate::state::sessions::session::owner_session;
 use crate::table::NONE;
+use lockstep_record::event::EventSink;
 use lockstep_record::ouch::flag;
 use lockstep_record::{Locate, Price, Quantity, Side};
 
@@ -18,36 +19,53 @@ impl StateMachine {
     /// Returns whether a live order must not be reduced to the total quantity `total`.
     #[cold]
     #[inline(never)]
-    pub(crate) fn is_reduction_refused(&mut self, slot: u32, total: Quantity) -> bool {
+    pub(crate) fn is_reduction_refused(&mut self, slot: u32, total: Quantity, sink: &mut impl EventSink) -> bool {
         let order = self.pool.order(slot);
         let quantity = if self.features.corrections_0_5 { total - order.executed } else { total };
         if self.is_below_notional_min(order.instrument(), self.notional_price(slot), quantity) {
             return true;
         }
-        if self.features.order_rule == 0 {
+        if !self.features.has_order_rule {
             return false;
         }
         // A rule that rejects the order at its present size too, such as a price band or a rate limit, must not stop a
         // client from reducing its risk and keeping its priority.
         let subject = self.live_subject(slot);
         let present = self.as_replacement(slot);
-        !self.would_rule_accept(subject, &OrderRequest { quantity: total, ..present })
-            && self.would_rule_accept(subject, &present)
+        let reduced = OrderRequest { quantity: total, ..present };
+        for (rule_slot, _) in self.order_rules.in_force.iter() {
+            if !self.would_rule_accept(rule_slot, subject, &reduced)
+                && self.would_rule_accept(rule_slot, subject, &present)
+            {
+                self.report_rejecting_rule(rule_slot, sink);
+                return true;
+            }
+        }
+        false
     }
 
-    /// Applies the order rule to a live order that gets another sell type and the open quantity `open`, as to a
+    /// Applies the order rules to a live order that gets another sell type and the open quantity `open`, as to a
     /// replacement. The caller must make that change if it returns true.
     #[cold]
-    pub(crate) fn admit_sell_type<S>(&mut self, slot: u32, side: u8, open: Quantity, out: &mut Outbox<'_, S>) -> bool {
+    pub(crate) fn admit_sell_type<S: EventSink>(
+        &mut self,
+        slot: u32,
+        side: u8,
+        open: Quantity,
+        out: &mut Outbox<'_, S>,
+    ) -> bool {
         let order = *self.pool.order(slot);
         let subject = self.live_subject(slot);
         let request = OrderRequest { side, quantity: order.executed + open, ..self.as_replacement(slot) };
-        let Err(reason) = self.apply_order_rule(subject, &request, &mut out.digest) else {
+        let Err(reject) = self.apply_order_rule(subject, &request, &mut out.digest) else {
             return true;
         };
+        self.report_rejecting_rule(reject.slot, out.sink);
         if self.active.is_guarded {
             let session = owner_session(order.owner);
-            self.count_reject(session, subject.firm, reason, |machine| machine.would_rule_accept(subject, &request));
+            self.count_reject(session, subject.firm, reject.reason, |machine| {
+                machine.would_rules_accept(subject, &request)
+            });
         }
         false
     }

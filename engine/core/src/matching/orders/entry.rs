@@ -62,11 +62,12 @@ impl StateMachine {
         let request = request_of(body);
         match self.check_entry(session, body.symbol, &request, options) {
             Ok((instrument, firm, admitted)) => {
-                if self.features.order_rule != 0
+                if self.features.has_order_rule
                     && let subject = self.rule_subject(firm, instrument, admitted.stop_side(), options)
-                    && let Err(reason) = self.apply_order_rule(subject, &request_of(body), &mut out.digest)
+                    && let Err(reject) = self.apply_order_rule(subject, &request_of(body), &mut out.digest)
                 {
-                    return self.reject_order(session, body, options, reason, out);
+                    self.report_rejecting_rule(reject.slot, out.sink);
+                    return self.reject_order(session, body, options, reject.reason, out);
                 }
                 let detail = Detail::new(&request, firm, body.client_order_id);
                 self.accept(instrument, owner, number, &request, &admitted, detail, options, out);
@@ -113,7 +114,7 @@ impl StateMachine {
             let checked = machine.check_entry(session, body.symbol, &request, options);
             checked.is_ok_and(|(instrument, firm, admitted)| {
                 let subject = machine.rule_subject(firm, instrument, admitted.stop_side(), options);
-                machine.would_rule_accept(subject, &request)
+                machine.would_rules_accept(subject, &request)
             })
         });
     }

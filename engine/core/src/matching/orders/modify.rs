@@ -32,7 +32,6 @@ impl StateMachine {
         }
         let order = *self.pool.order(slot);
         let side = self.details[slot as usize].side;
-        let new_open = self.new_open(slot, Quantity(body.quantity.to_native()));
         let changes_side = match (side, body.side) {
             (side::SELL, side::SELL_SHORT_EXEMPT | side::SELL_SHORT) | (side::SELL_SHORT_EXEMPT, side::SELL_SHORT) => {
                 true
@@ -50,6 +49,7 @@ impl StateMachine {
                 return self.cancel_live(slot, reason, out);
             }
         }
+        let new_open = self.new_open(slot, Quantity(body.quantity.to_native()), out.sink);
         let is_checked = changes_side && self.features.corrections_0_3;
         let open = new_open.unwrap_or_else(|| self.open_of(slot));
         if open.is_zero() || (is_checked && !self.admit_sell_type(slot, body.side, open, out)) {

@@ -12,6 +12,7 @@
 //! - Otherwise: Replaced.
 
 use crate::book::pool::Order;
+use crate::matching::features::order_rule::RuleReject;
 use crate::matching::orders::entry::echo_of;
 use crate::matching::reports::outbox::Outbox;
 use crate::matching::request::admission::{Admitted, OrderRequest};
@@ -25,7 +26,7 @@ use crate::state::orders::order::Detail;
 use crate::state::sessions::session::{owner, owner_session};
 use crate::table::NONE;
 use lockstep_record::command::ArchivedReplaceOrder;
-use lockstep_record::event::{BookEvent, CancelReason, Event, EventSink, RejectReason, Replaced};
+use lockstep_record::event::{BookEvent, CancelReason, Event, EventSink, NullSink, RejectReason, Replaced};
 use lockstep_record::ouch::{customer, display, flag, tif};
 use lockstep_record::{ClientOrderId, Locate, OrderReference, PartTag, Parts, Quantity, SessionId, Timestamp};
 
@@ -87,14 +88,15 @@ impl StateMachine {
             self.reject(owner, number, reason, body.client_order_id, out);
             return;
         }
-        if self.features.order_rule != 0
+        if self.features.has_order_rule
             && let subject = self.rule_subject(original.firm(), instrument, admitted.stop_side(), &options)
-            && let Err(reason) = self.apply_order_rule(subject, &request, &mut out.digest)
+            && let Err(RuleReject { slot, reason }) = self.apply_order_rule(subject, &request, &mut out.digest)
         {
+            self.report_rejecting_rule(slot, out.sink);
             self.reject(owner, number, reason, body.client_order_id, out);
             if self.active.is_guarded {
                 self.count_reject(session, subject.firm, reason, |machine| {
-                    machine.would_rule_accept(subject, &request)
+                    machine.would_rules_accept(subject, &request)
                 });
             }
             return;
@@ -154,7 +156,8 @@ impl StateMachine {
         if !is_same {
             return None;
         }
-        self.new_open(slot, request.quantity).filter(|open| !open.is_zero())
+        // If a rule refuses the reduction, it sees the request again as a replacement.
+        self.new_open(slot, request.quantity, &mut NullSink).filter(|open| !open.is_zero())
     }
 
     /// Reduces an order, and gives it the replacement's number and client order ids. It keeps its reference and its

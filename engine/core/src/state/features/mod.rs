@@ -5,4 +5,6 @@ pub(crate) mod confirmation;
 pub(crate) mod guard;
 pub(crate) mod order_rule;
 pub(crate) mod registry;
+pub(crate) mod rule_states;
+pub(crate) mod stored_rule;
 pub(crate) mod values;

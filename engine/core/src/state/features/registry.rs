@@ -4,7 +4,7 @@
 //! log refers to them permanently. A wider range is therefore a new feature. `tests/features/activation.rs`
 //! fails if a released entry changes.
 
-use crate::state::features::values::{Features, OUCH_QUANTITY_MAX};
+use crate::state::features::values::{Features, OUCH_QUANTITY_MAX, RULE_SLOTS};
 use crate::state::price::PRICE_CEILING;
 use lockstep_record::codes::{feature_scope, feature_type};
 use lockstep_record::command::{ActivateFeature, ArchivedActivateFeature};
@@ -82,13 +82,30 @@ pub(crate) const CORRECTIONS_0_3: u32 = 20;
 pub(crate) const RULES_2: u32 = 21;
 pub(crate) const CORRECTIONS_0_4: u32 = 22;
 pub(crate) const CORRECTIONS_0_5: u32 = 23;
+pub(crate) const NAMED_RULES: u32 = 24;
+const ORDER_RULE_2: u32 = 25;
+const ORDER_RULE_3: u32 = 26;
+const ORDER_RULE_4: u32 = 27;
+
+/// The feature of each slot for an order rule.
+const SLOT_FEATURES: [u32; RULE_SLOTS] = [ORDER_RULE, ORDER_RULE_2, ORDER_RULE_3, ORDER_RULE_4];
+
+/// The fields that the slots after the first have in common.
+const NAMED_RULE_SLOT: Feature = Feature {
+    text: "number of a further named rule in force; `lockstep rule deploy` chooses a free one of these features",
+    value_type: FeatureType::Number,
+    highest: u32::MAX as u64,
+    release: "0.5.0",
+    needs: NAMED_RULES,
+    ..PLAIN
+};
 
 /// Features up to this number have a fixed field in every image. Later ones appear only in the list
 /// of active features.
 pub(crate) const LAST_FIXED_FIELD: u32 = SCAN_LIMIT;
 
 /// All features, by number.
-pub const REGISTRY: [Feature; 23 + cfg!(feature = "future") as usize] = [
+pub const REGISTRY: [Feature; 27 + cfg!(feature = "future") as usize] = [
     Feature {
         number: QUANTITY_MAX,
         name: "quantity_max",
@@ -281,10 +298,21 @@ pub const REGISTRY: [Feature; 23 + cfg!(feature = "future") as usize] = [
         needs: CORRECTIONS_0_4,
         ..PLAIN
     },
+    Feature {
+        number: NAMED_RULES,
+        name: "named_rules",
+        text: "four named order rules can be in force, and operators can set their fields; a revert deletes such rules",
+        release: "0.5.0",
+        needs: RULES,
+        ..PLAIN
+    },
+    Feature { number: ORDER_RULE_2, name: "order_rule_2", ..NAMED_RULE_SLOT },
+    Feature { number: ORDER_RULE_3, name: "order_rule_3", ..NAMED_RULE_SLOT },
+    Feature { number: ORDER_RULE_4, name: "order_rule_4", ..NAMED_RULE_SLOT },
     // No release has it: see `engine/core/future`.
     #[cfg(feature = "future")]
     Feature {
-        number: 24,
+        number: 28,
         name: "orders_max",
         text: "most orders that the venue takes after the activation",
         value_type: FeatureType::Number,
@@ -327,6 +355,16 @@ impl Feature {
 
     pub fn of_name(name: &str) -> Option<&'static Self> {
         REGISTRY.iter().find(|feature| feature.name == name)
+    }
+
+    /// The feature whose value is the number of the order rule in a slot, which is below [`RULE_SLOTS`].
+    pub fn of_rule_slot(slot: usize) -> &'static Self {
+        Self::get(SLOT_FEATURES[slot])
+    }
+
+    /// The slot, if the value of this feature is the number of an order rule.
+    pub fn rule_slot(&self) -> Option<usize> {
+        SLOT_FEATURES.iter().position(|number| *number == self.number)
     }
 
     /// Returns whether release 0.1.0 has the feature, so that no node can lack it.
@@ -406,7 +444,7 @@ impl Features {
             ATTRIBUTION => u64::from(self.attribution),
             WORK_MAX => u64::from(self.work_max),
             RULES => u64::from(self.rules),
-            ORDER_RULE => u64::from(self.order_rule),
+            ORDER_RULE => u64::from(self.order_rules[0]),
             REJECT_REASONS => u64::from(self.reject_reasons),
             MARKET_STATUS => u64::from(self.market_status),
             FUNDS => u64::from(self.funds),
@@ -417,8 +455,12 @@ impl Features {
             RULES_2 => u64::from(self.rules_2),
             CORRECTIONS_0_4 => u64::from(self.corrections_0_4),
             CORRECTIONS_0_5 => u64::from(self.corrections_0_5),
+            NAMED_RULES => u64::from(self.named_rules),
+            ORDER_RULE_2 => u64::from(self.order_rules[1]),
+            ORDER_RULE_3 => u64::from(self.order_rules[2]),
+            ORDER_RULE_4 => u64::from(self.order_rules[3]),
             #[cfg(feature = "future")]
-            24 => u64::from(self.orders_max),
+            28 => u64::from(self.orders_max),
             _ => unreachable!("the registry has no other feature"),
         }
     }
@@ -441,7 +483,7 @@ impl Features {
             ATTRIBUTION => self.attribution = value == 1,
             WORK_MAX => self.work_max = small,
             RULES => self.rules = value == 1,
-            ORDER_RULE => self.order_rule = small,
+            ORDER_RULE => self.order_rules[0] = small,
             REJECT_REASONS => self.reject_reasons = value == 1,
             MARKET_STATUS => self.market_status = value == 1,
             FUNDS => self.funds = value == 1,
@@ -452,9 +494,14 @@ impl Features {
             RULES_2 => self.rules_2 = value == 1,
             CORRECTIONS_0_4 => self.corrections_0_4 = value == 1,
             CORRECTIONS_0_5 => self.corrections_0_5 = value == 1,
+            NAMED_RULES => self.named_rules = value == 1,
+            ORDER_RULE_2 => self.order_rules[1] = small,
+            ORDER_RULE_3 => self.order_rules[2] = small,
+            ORDER_RULE_4 => self.order_rules[3] = small,
             #[cfg(feature = "future")]
-            24 => self.orders_max = small,
+            28 => self.orders_max = small,
             _ => unreachable!("the registry has no other feature"),
         }
+        self.has_order_rule = self.order_rules != [0; RULE_SLOTS];
     }
 }

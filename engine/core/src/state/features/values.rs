@@ -14,6 +14,8 @@ use crate::state::price::PRICE_CEILING;
 pub const QUANTITY_CEILING: u32 = i32::MAX as u32;
 /// The largest quantity that OUCH 5.0 allows, and so the default for an instrument with the default scale.
 pub const OUCH_QUANTITY_MAX: u32 = 999_999;
+/// Maximum number of order rules in force.
+pub const RULE_SLOTS: usize = 4;
 
 /// The feature values in force.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -59,8 +61,10 @@ pub struct Features {
     pub work_max: u32,
     /// Operators can define order rules (`matching/features/deployment.rs`).
     pub rules: bool,
-    /// The number of the order rule in force; 0 = none.
-    pub order_rule: u32,
+    /// The number of the order rule in force in each slot; 0 = none.
+    pub order_rules: [u32; RULE_SLOTS],
+    /// Derived: whether any slot has a rule, so that an order without rules needs one comparison.
+    pub(crate) has_order_rule: bool,
     /// Rejected has a distinct reason instead of `Other` (`matching/request/reject.rs`).
     pub reject_reasons: bool,
     /// The market data feed reports the venue's status. Matching does not depend on it.
@@ -83,6 +87,8 @@ pub struct Features {
     pub corrections_0_4: bool,
     /// All changes of matching in release 0.5.0 (decision 0166).
     pub corrections_0_5: bool,
+    /// Order rules can have names, and operators can set their fields (decision 0175).
+    pub named_rules: bool,
     #[cfg(feature = "future")]
     pub orders_max: u32,
     /// Derived fast-path limits: at most the limit of any instrument, in its units. An order
@@ -120,7 +126,8 @@ impl Default for Features {
             attribution: false,
             work_max: 10_000,
             rules: false,
-            order_rule: 0,
+            order_rules: [0; RULE_SLOTS],
+            has_order_rule: false,
             reject_reasons: false,
             market_status: false,
             funds: false,
@@ -131,6 +138,7 @@ impl Default for Features {
             rules_2: false,
             corrections_0_4: false,
             corrections_0_5: false,
+            named_rules: false,
             #[cfg(feature = "future")]
             orders_max: u32::MAX,
             fast_quantity_max: OUCH_QUANTITY_MAX,

@@ -4,7 +4,7 @@ use super::*;
 
 const KINDS: &[u16] = &[
     1, 2, 3, 16, 17, 18, 19, 20, 21, 22, 23, 64, 65, 66, 67, 68, 69, 70, 71, 72, 73, 79, 80, 81, 82, 83, 84, 85, 86,
-    87, 88, 89, 90, 91, 99, 102, 104, 131, 133, 134,
+    87, 88, 89, 90, 91, 99, 102, 104, 131, 133, 134, 135,
 ];
 
 fn body_length(kind: u16) -> usize {
@@ -20,6 +20,7 @@ fn body_length(kind: u16) -> usize {
         86 => SetProtection::LENGTH,
         131 => Transfer::LENGTH,
         134 => CancelTransfer::LENGTH,
+        135 => SetRuleFields::LENGTH,
         _ => 8,
     }
 }

@@ -2,14 +2,17 @@
 //! irreversible steps.
 
 use crate::admin::confirm::describe_finalise;
-use crate::admin::connection::NodeConnection;
+use crate::admin::connection::{NodeConnection, query_first};
+use crate::admin::rule_state::with_consent_checked;
 use crate::admin::{ClientOptions, print, table, with_verification_hint};
 use crate::output::print_error;
 use crate::prompt::{confirm_effect, is_terminal, is_yes, prompt};
 use lockstep_api::admin::protocol::{
-    Command, CommandResult, ConfirmFeature, FeatureChecked, FeatureOperators, FeatureOrders, FeatureValue,
-    PendingAction, PendingChange, RecordOutcome, Reply, RevertFeature, RuleView, ShowFeatureOrders, UnexpectedReply,
+    Command, CommandResult, ConfirmFeature, FeatureChecked, FeatureOperators, FeatureOrders, FeatureValue, FeatureView,
+    PendingAction, PendingChange, RecordOutcome, RevertFeature, RuleView, ShowFeatureOrders,
 };
+use lockstep_control::admin::lost_fields;
+use lockstep_core::Feature;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::escaped;
 
@@ -37,20 +40,6 @@ pub fn report(options: &ClientOptions, command_result: &CommandResult) -> Result
         lines.collect()
     })?;
     table::verdict(command_result)
-}
-
-/// Runs a query that precedes a command. A timeout here means that the command was not sent.
-fn query_first<T: TryFrom<Reply, Error = UnexpectedReply>>(
-    node: &mut NodeConnection<'_>,
-    command: Command,
-) -> Result<T, Fatal> {
-    node.view(command).map_err(|mut why| {
-        if why.code == ExitCode::Unconfirmed {
-            why.code = ExitCode::CheckFailed;
-            why.message += "; nothing was done";
-        }
-        why
-    })
 }
 
 /// Previews an activation's effect on live orders, and fails if one cannot be migrated. `--yes`
@@ -98,7 +87,7 @@ pub fn revert(options: &ClientOptions, wanted: RevertFeature, node: &mut NodeCon
             ))?;
         }
     }
-    change(options, Command::RevertFeature(wanted), node)
+    change(options, with_consent_checked(Command::RevertFeature(wanted), node)?, node)
 }
 
 /// Shows another operator's pending request, and confirms exactly that one. `name` is the feature,
@@ -111,19 +100,21 @@ pub fn confirm(
 ) -> Result<(), Fatal> {
     let name = name.filter(|name| name != "operators");
     let waiting: FeatureOperators = query_first(node, Command::ShowFeatureOperators)?;
-    let is_this = |request: &&PendingChange| request.feature.as_ref().map(|feature| &feature.name) == name.as_ref();
+    let is_this = |request: &&PendingChange| {
+        request.feature.as_ref().map(|feature| &feature.name) == name.as_ref()
+            || Some(request.name()) == name.as_deref()
+    };
     // If no matching request is pending, the node's refusal reports that.
     let request = waiting.pending.as_ref().filter(is_this);
     if let Some(request) = request {
         print_error(table::feature::request(request));
-        if let Some(wanted) = request.feature.as_ref().filter(|wanted| wanted.name == "order_rule") {
-            let rules: Vec<RuleView> = query_first(node, Command::ShowRules)?;
-            if let Some(rule) = rules.iter().find(|rule| rule.number.to_string() == wanted.value) {
-                print_error(table::rule::source(rule).trim_end());
-            }
+        if let Some(wanted) = &request.feature
+            && Feature::of_name(&wanted.name).and_then(Feature::rule_slot).is_some()
+        {
+            show_rule(wanted, node)?;
         }
-        if let (PendingAction::Finalise, Some(name), false) = (request.action, &name, options.yes) {
-            let preview = describe_finalise(name, node)?;
+        if let (PendingAction::Finalise, Some(wanted), false) = (request.action, &request.feature, options.yes) {
+            let preview = describe_finalise(&wanted.name, node)?;
             node.disconnect();
             confirm_effect(&preview)?;
         } else if record.is_none() && !options.yes {
@@ -138,4 +129,19 @@ pub fn confirm(
     let record = record.or(request.map(|request| request.record));
     let command = Command::ConfirmFeature(ConfirmFeature { name, record });
     change(options, command, node)
+}
+
+/// Shows the second operator the source of the rule that a request concerns, and the state that it would discard.
+fn show_rule(wanted: &FeatureValue, node: &mut NodeConnection<'_>) -> Result<(), Fatal> {
+    let rules: Vec<RuleView> = query_first(node, Command::ShowRules)?;
+    if let Some(rule) = rules.iter().find(|rule| rule.number.to_string() == wanted.value) {
+        print_error(table::rule::source(rule).trim_end());
+    }
+    let features: Vec<FeatureView> = query_first(node, Command::ShowFeatures)?;
+    let feature = features.iter().find(|feature| feature.name == wanted.name);
+    let lost = feature.map_or_else(Vec::new, |feature| lost_fields(feature, &wanted.value, &rules));
+    if !lost.is_empty() {
+        print_error(format!("it discards the values of these fields for good: {}", escaped(&lost.join(", "))));
+    }
+    Ok(())
 }

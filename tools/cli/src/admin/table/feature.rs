@@ -28,12 +28,17 @@ pub fn list(features: &[FeatureView]) -> String {
             active += &format!(", overridden for {} instruments", f.instruments.len());
         }
         let value = if is_no_limit(&f.name, &f.value) { "no limit" } else { &f.value };
-        vec![f.name.clone(), value.to_owned(), active, f.description.clone()]
+        vec![name_with_rule(f), value.to_owned(), active, f.description.clone()]
     }));
     match &corrections_off(features)[..] {
         [] => table.to_string(),
         off => format!("{table}\ncorrections that are off: {}\n{CORRECTIONS_REMEDY}\n", off.join(", ")),
     }
+}
+
+/// As in `order_rule_2 (throttle)`.
+fn name_with_rule(f: &FeatureView) -> String {
+    f.rule_name.as_ref().map_or_else(|| f.name.clone(), |rule| format!("{} ({})", f.name, escaped(rule)))
 }
 
 pub const CORRECTIONS_REMEDY: &str = "notify participants, then run `lockstep feature activate NAME=on` for each (first read docs/reference/corrections.md)";
@@ -99,7 +104,7 @@ pub fn one(f: &FeatureView) -> String {
     let wider = limits_orders(&f.name)
         .map_or("", |_| "; an override under instrument_limits: up to the instrument's own range");
     pairs(&[
-        ("feature", f.name.clone()),
+        ("feature", name_with_rule(f)),
         ("description", f.description.clone()),
         ("value", annotated(&f.name, &f.value)),
         ("overrides", if own.is_empty() { none() } else { own.join(", ") }),
@@ -143,6 +148,7 @@ pub fn pending_change(change: &PendingChange) -> String {
     let by = escaped(&change.by);
     let until = Utc(change.until);
     let what = match (&change.feature, change.action) {
+        (_, PendingAction::SetRuleFields) => set_fields(change),
         (Some(feature), PendingAction::Finalise) => {
             format!("finalise {}", escaped(&feature.value))
         }
@@ -156,17 +162,22 @@ pub fn pending_change(change: &PendingChange) -> String {
 /// Describes a pending change to the operator who is about to confirm it.
 pub fn request(change: &PendingChange) -> String {
     let what = change.feature.as_ref().map_or("return to a single operator".to_owned(), |feature| {
-        let name = escaped(&feature.name);
+        let name = escaped(change.name());
         let value = wanted(feature);
         match change.action {
             PendingAction::Finalise => format!("finalise {name} at {value}"),
             PendingAction::Revert => format!("revert {name} to {value}"),
+            PendingAction::SetRuleFields => set_fields(change),
             _ => format!("set {name} to {value}"),
         }
     });
     let by = escaped(&change.by);
     let until = Utc(change.until);
     format!("{by} has requested to {what}\nthe request is record {}, and expires at {until}", change.record)
+}
+
+fn set_fields(change: &PendingChange) -> String {
+    change.rule_fields.iter().map(|set| format!("set {}", escaped(&set.text()))).collect()
 }
 
 /// Formats an activation, without the feature's name.
@@ -196,7 +207,7 @@ pub fn operators(o: &FeatureOperators) -> String {
     let mut waiting = Vec::new();
     if let Some(pending) = &o.pending {
         waiting.push(match &pending.feature {
-            Some(feature) => format!("{}: {}", escaped(&feature.name), pending_change(pending)),
+            Some(_) => format!("{}: {}", escaped(pending.name()), pending_change(pending)),
             None => pending_change(pending),
         });
     }

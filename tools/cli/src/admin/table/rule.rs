@@ -2,31 +2,39 @@
 
 use crate::rule::diagnostic::printable;
 use lockstep_api::admin::protocol::{RuleField, RuleStateView, RuleStatus, RuleView};
-use lockstep_runtime::notation::Table;
 use lockstep_runtime::notation::utc::Utc;
+use lockstep_runtime::notation::{Table, escaped};
 
-/// Lists the rules, followed by the source and the state of rule `number`, or else of the rule in force.
-pub fn show(rules: &[RuleView], number: Option<u32>, state: &[RuleStateView]) -> String {
+/// Lists the rules, followed by the source and the state of those in force, in the order in which they decide. With
+/// `is_one`, the only rule is shown in full whatever its status.
+pub fn show(rules: &[RuleView], is_one: bool, state: &[RuleStateView]) -> String {
     if rules.is_empty() {
         return "no rule is stored; `lockstep rule deploy FILE` adds one\n".to_owned();
     }
-    let mut list = Table::new(["rule", "status", "upgrades", "state", "stored at"]).align_numbers();
+    let mut list = Table::new(["name", "rule", "status", "upgrades", "size", "state", "stored at"]).align_numbers();
     list.extend(rules.iter().map(|rule| {
-        let upgrades = rule.upgrades.map_or_else(String::new, |old| old.to_string());
+        let [upgrades, size] = [rule.upgrades, rule.size].map(|it| it.map_or_else(String::new, |it| it.to_string()));
         let stored = format!("{}, record {}", Utc(rule.since.timestamp), rule.since.sequence);
         [
+            rule.name.clone().unwrap_or_else(|| "-".to_owned()),
             rule.number.to_string(),
             status(rule.status).to_owned(),
             upgrades,
+            size,
             fields(&rule.fields, &rule.firm_fields),
             stored,
         ]
     }));
-    let is_wanted = |rule: &&RuleView| number == Some(rule.number) || rule.status == RuleStatus::InForce;
-    let Some(rule) = rules.iter().find(is_wanted) else {
-        return format!("{list}\nno rule is in force\n");
-    };
-    let mut text = format!("{list}\n{}", source(rule));
+    let mut shown = Vec::from_iter(rules.iter().filter(|rule| is_one || rule.status == RuleStatus::InForce));
+    if shown.is_empty() {
+        return format!("{list}\nnone of these rules is in force\n");
+    }
+    shown.sort_by_key(|rule| &rule.name);
+    shown.into_iter().fold(list.to_string(), |text, rule| format!("{text}\n{}", in_full(rule, state)))
+}
+
+fn in_full(rule: &RuleView, state: &[RuleStateView]) -> String {
+    let mut text = source(rule);
     for (heading, fields, is_firm) in [("symbol", &rule.fields, false), ("firm", &rule.firm_fields, true)] {
         // The rule may have been swapped between the queries.
         let rows: Vec<_> = state.iter().filter(|it| it.rule == rule.number && it.firm.is_some() == is_firm).collect();
@@ -46,9 +54,15 @@ pub fn show(rules: &[RuleView], number: Option<u32>, state: &[RuleStateView]) ->
 
 /// A rule's source, indented under a heading.
 pub fn source(rule: &RuleView) -> String {
-    let mut text = format!("source of rule {}:\n", rule.number);
+    let mut text = format!("source of {}:\n", title(rule));
     text.extend(printable(rule.source.as_bytes()).lines().map(|line| format!("    {line}\n")));
     text
+}
+
+/// As in `rule 7 (throttle)`.
+pub fn title(rule: &RuleView) -> String {
+    let name = rule.name.as_ref().map_or_else(String::new, |name| format!(" ({})", escaped(name)));
+    format!("rule {}{name}", rule.number)
 }
 
 /// The names and types of a rule's state fields.

@@ -102,7 +102,18 @@ fn a_release_is_upgraded_to_this_build_and_back() {
     wait_until("the activation", || run(&new, trading.node(last), "feature activate rules=on --yes").is_ok());
     let deploy = format!("rule deploy {}", binaries.path("rule"));
     std::fs::write(binaries.path("rule"), "state count: number = 0 next count = count + 1").expect("write");
-    for command in [deploy.as_str(), "feature revert order_rule --yes", "feature revert rules --yes"] {
+    let deploy_named = format!("rule deploy {}", binaries.path("named"));
+    std::fs::write(binaries.path("named"), "rule named state sent: number = 0 per firm").expect("write");
+    for command in [
+        deploy.as_str(),
+        "feature activate named_rules=on --yes",
+        deploy_named.as_str(),
+        "rule set 2 sent=1 --firm 1",
+        "feature revert named --yes --discard-state",
+        "feature revert named_rules --yes",
+        "feature revert order_rule --yes --discard-state",
+        "feature revert rules --yes",
+    ] {
         run(&new, trading.node(last), command).expect(command);
     }
     wait_until("every node has applied the revert", || {

@@ -243,6 +243,8 @@ const REJECTS: &[Column] = columns![
     column("reason", Text),
     column("reason_name", Text),
     column("client_order_id", Text),
+    optional("rule", Text),
+    optional("rule_number", Unsigned),
 ];
 
 const LOGINS: &[Column] = columns![

@@ -22,6 +22,8 @@ pub struct Change {
     /// The instrument for which it changed; 0 = the whole venue.
     pub instrument: InstrumentId,
     pub symbol: Option<String>,
+    /// The name of the order rule that the feature has or had.
+    pub rule_name: Option<String>,
     /// `None`: before the beginning of the log.
     pub before: Option<u64>,
     pub after: u64,
@@ -37,7 +39,8 @@ pub struct Change {
     pub guards: Vec<Guard>,
 }
 
-/// An event of the two-operator rule: a pending change, or a change of the rule itself.
+/// An event of the two-operator rule: a pending change, or a change of the rule itself. Also new values for the
+/// fields of an order rule.
 pub struct Request {
     pub sequence: u64,
     pub timestamp: u64,
@@ -158,6 +161,7 @@ impl Change {
             feature,
             instrument: InstrumentId(0),
             symbol: None,
+            rule_name: None,
             before: None,
             after,
             event,
@@ -178,6 +182,7 @@ impl Change {
             "feature": self.feature.name,
             "instrument": (self.instrument.0 != 0).then_some(self.instrument.0),
             "symbol": self.symbol,
+            "rule_name": self.rule_name,
             "event": self.event,
             "before": self.before.map(text),
             "after": text(self.after),
@@ -206,7 +211,8 @@ impl Change {
             None => format!("{}, set before the available log", text(self.after)),
         };
         let at = Utc(self.timestamp);
-        let name = self.feature.name;
+        let rule = self.rule_name.as_ref().map_or_else(String::new, |rule| format!(" ({rule})"));
+        let name = format!("{}{rule}", self.feature.name);
         let planned = planned(self.planned_for);
         let guards = guarded(&self.guards);
         let scope = scope(self.instrument, self.symbol.as_deref());

@@ -35,7 +35,7 @@ pub struct RehearseArguments {
     /// The feature and the value to rehearse
     #[arg(value_name = "NAME=VALUE", value_parser = parse_setting, required_unless_present = "rule")]
     setting: Option<(String, String)>,
-    /// Rehearse the order rule in this file, which need not have been sent; for a defined rule, use order_rule=NUMBER
+    /// Rehearse the order rule in this file, which need not have been sent; for a stored rule, use NAME=NUMBER
     #[arg(long, value_name = "FILE", conflicts_with_all = ["setting", "symbol"])]
     rule: Option<PathBuf>,
     /// Set it for this instrument only
@@ -58,17 +58,20 @@ pub fn run(
     out: &mut impl Write,
 ) -> Result<(), Failure> {
     let wanted = Wanted::new(arguments)?;
-    let feature = wanted.feature;
     let opened = journal_dir::open_with_archive(directory, None, &arguments.archive)?;
     let (extent, omitted) = after_back_out(&opened, &extent(&opened, arguments)?)?;
-    let (mut end, changes) =
-        replay(&opened, &extent, LastChanges { feature: feature.number, ..LastChanges::default() })?;
+    let (mut end, changes) = replay(&opened, &extent, LastChanges::default())?;
     end.result(&extent)?;
     end.warn_of_torn_tail();
     end.omitted = omitted;
     end.warn_of_back_out();
-    let change = wanted.validate(&mut end.machine);
-    let last_change = changes.affecting(change.as_ref().map_or(InstrumentId(0), |change| change.instrument));
+    let resolved = wanted.resolve(&mut end.machine);
+    let mut resolved = resolved.map_err(|error| Failure::new(ExitCode::CheckFailed, error.to_string()))?;
+    resolved.use_longest_free_slot(&end.machine, |feature| changes.affecting(feature.number, InstrumentId(0)));
+    let feature = resolved.feature;
+    let change = resolved.validate(&end.machine);
+    let last_change =
+        changes.affecting(feature.number, change.as_ref().map_or(InstrumentId(0), |change| change.instrument));
     let refused = |reason: String| {
         let earlier = last_change.map_or_else(String::new, |last| {
             format!(
@@ -135,18 +138,17 @@ struct Batch {
     after: u64,
 }
 
-/// Finds the batches in which a feature last changed.
+/// Finds the batches in which each feature last changed.
 #[derive(Default)]
 struct LastChanges {
-    feature: u32,
     current: Batch,
-    /// Instrument 0 is the venue.
-    by_instrument: BTreeMap<InstrumentId, Batch>,
+    /// By feature and instrument. Instrument 0 is the venue.
+    last: BTreeMap<(u32, InstrumentId), Batch>,
 }
 
 impl LastChanges {
-    fn affecting(&self, instrument: InstrumentId) -> Option<Batch> {
-        self.by_instrument.get(&instrument).max(self.by_instrument.get(&InstrumentId(0))).copied()
+    fn affecting(&self, feature: u32, instrument: InstrumentId) -> Option<Batch> {
+        self.last.get(&(feature, instrument)).max(self.last.get(&(feature, InstrumentId(0)))).copied()
     }
 }
 
@@ -155,10 +157,9 @@ impl EventSink for LastChanges {
 
     fn control(&mut self, control: &Control) {
         if let Control::FeatureChanged { feature, instrument, why, .. } = *control
-            && feature == self.feature
             && matches!(why, FeatureChange::Activated | FeatureChange::Reverted | FeatureChange::Guarded)
         {
-            self.by_instrument.insert(instrument, self.current);
+            self.last.insert((feature, instrument), self.current);
         }
     }
 }

@@ -40,7 +40,7 @@ impl Report<'_> {
             json!({"firm": trimmed(firm), "symbol": instrument.symbol(), "recorded": recorded, "rehearsed": rehearsed})
         });
         json!({
-            "change": {"name": change.feature.name, "symbol": change.symbol, "before": change.before, "after": change.after},
+            "change": {"name": change.name, "symbol": change.symbol, "before": change.before, "after": change.after},
             "first_sequence": findings.first.sequence,
             "first_time": Utc(findings.first.time_ns).to_string(),
             "last_sequence": findings.last.sequence,
@@ -60,7 +60,7 @@ impl Report<'_> {
         let scope = change.symbol.as_ref().map_or_else(String::new, |symbol| format!(" for {symbol}"));
         let mut summary = Table::default();
         summary.extend([
-            ["change".to_owned(), format!("{}{scope}: {} -> {}", change.feature.name, change.before, change.after)],
+            ["change".to_owned(), format!("{}{scope}: {} -> {}", change.name, change.before, change.after)],
             ["from".to_owned(), format!("record {} at {}", first.sequence, Utc(first.time_ns))],
             ["until".to_owned(), format!("record {} at {}", last.sequence, Utc(last.time_ns))],
             ["orders".to_owned(), findings.orders().to_string()],

@@ -1,9 +1,10 @@
 //! Executes feature changes, one at a time, and reports the result of each.
 
-use super::explain::{Explainer, explain, reverted_at_once, target};
-use super::state::{FeatureSnapshot, symbol_of};
-use super::{check, feature_of};
+use super::explain::{Explainer, explain, pending_outcome, reverted_at_once};
+use super::state::{FeatureSnapshot, symbol_of, target};
+use super::{check, feature_of, rule_names};
 use crate::admin::commands::apply::read_definition;
+use crate::admin::commands::rule;
 use crate::admin::context::{CommandContext, FeatureChanged};
 use crate::admin::views;
 use lockstep_api::admin::protocol::{
@@ -30,6 +31,8 @@ impl CommandContext {
         command: &Command,
         identity: &str,
     ) -> Result<CommandResult, Problem> {
+        let command = &Box::pin(rule_names::resolved(&self.queries, command)).await?;
+        self.check_own_support(command)?;
         if let Command::ActivateFeature(_) = command
             && self.cluster.is_some()
         {
@@ -43,6 +46,7 @@ impl CommandContext {
             _ => None,
         };
         self.check_request(command, &before, checked.as_ref())?;
+        Box::pin(check_rule_state(&self.queries, command, &before)).await?;
         let mut applied = self.log(command, identity).await?;
         name_keys_in_use(&self.queries, &mut applied).await;
         let mut notes = Vec::new();
@@ -80,6 +84,22 @@ impl CommandContext {
         Ok(CommandResult { records: applied, notes, pending: waits, ..CommandResult::default() })
     }
 
+    /// Explains the result of another command that needs the same approval as a feature change.
+    pub(in crate::admin) async fn explain_request(
+        &mut self,
+        command: &Command,
+        before: &FeatureSnapshot,
+        result: &mut CommandResult,
+    ) {
+        result.pending = before.needs_confirmation && result.count(RecordOutcome::Applied) != 0;
+        if let Ok(after) = FeatureSnapshot::now(&self.queries).await {
+            explain(&self.explainer(), command, &after, &mut result.records);
+            result
+                .notes
+                .extend(after.pending_of(&result.records).into_iter().flat_map(|it| pending_outcome(it, before)));
+        }
+    }
+
     /// Refuses to revert an override without which an instrument cannot trade. If two operators are
     /// required, also refuses a change that would fail anyway, before the second operator is
     /// called, and a confirmation of a change other than the one displayed.
@@ -97,11 +117,13 @@ impl CommandContext {
         match command {
             Command::ActivateFeature(wanted) => {
                 // Waiting here instead would delay every other command, including a kill.
-                if wanted.name == "order_rule" && wanted.at.is_none() && current.has_full_rule_backlog {
+                let slot = feature_of(&wanted.name)?.rule_slot();
+                if wanted.at.is_none() && slot.is_some_and(|slot| current.has_full_rule_backlog[slot]) {
                     return refused(format!(
                         "earlier swaps are still converting the rule state, and more would pause matching. Run \
-                         `lockstep feature activate order_rule={}` in a few seconds, with the same guards. A revert \
+                         `lockstep feature activate {}={}` in a few seconds, with the same guards. A revert \
                          is possible at once",
+                        current.name_in(command).unwrap_or_default(),
                         wanted.value
                     ));
                 }
@@ -139,6 +161,40 @@ impl CommandContext {
             _ => Ok(()),
         }
     }
+}
+
+/// Refuses a command that would discard the state of an order rule without consent.
+async fn check_rule_state(
+    queries: &EngineQueries,
+    command: &Command,
+    current: &FeatureSnapshot,
+) -> Result<(), Problem> {
+    let Some((feature, _)) = target(command).filter(|(feature, _)| feature.rule_slot().is_some()) else {
+        return Ok(());
+    };
+    let features = current.views();
+    let Command::ConfirmFeature(_) = command else {
+        if current.features.named_rules {
+            rule::check_state_is_kept(command, &features, &rule::all(queries).await?)?;
+        }
+        return Ok(());
+    };
+    // A schedule or a guard may have put another rule in force, to whose loss nobody has consented.
+    let view = &features[feature.number as usize - 1];
+    if let Some(pending) = &view.pending
+        && matches!(pending.action, PendingAction::Activate | PendingAction::Revert)
+        && view.since.is_some_and(|since| since.sequence >= pending.record)
+        && let Some(change) = &pending.feature
+        && !rule::lost_fields(view, &change.value, &rule::all(queries).await?).is_empty()
+    {
+        let what = format!(
+            "rule {} has come into force since the request, and would lose its state; nothing was confirmed. Request \
+             the change again",
+            view.value
+        );
+        return Err(Problem::new(ProblemCode::Refused, what));
+    }
+    Ok(())
 }
 
 /// Names the entries and keys for which a revert was refused. The general reason stays if they cannot be read.

@@ -1,15 +1,17 @@
 //! Describes the result of a feature command: the value now in force and whose change it replaced,
 //! or the reason for a refusal and the remedy.
 
-use super::feature_of;
-use super::state::{FeatureSnapshot, earlier_value};
+use super::state::{FeatureSnapshot, earlier_value, target};
 use crate::admin::context::FeatureChanged;
 use crate::admin::node::members;
-use lockstep_api::admin::protocol::{Applied, Command, FeatureTime, PendingAction, PendingChange, RecordOutcome};
+use lockstep_api::admin::protocol::{
+    Applied, Command, FeatureTime, PendingAction, PendingChange, RecordOutcome, SetRuleFields,
+};
 use lockstep_api::config::DayConfig;
 use lockstep_api::day::clock_text;
 use lockstep_core::{
-    CONFIRMATION_TIME, Feature, FeatureState, GUARD_FIRMS_MAX, Guards, Planned, PreviousValue, REGISTRY, Since,
+    CONFIRMATION_TIME, Feature, FeatureState, GUARD_FIRMS_MAX, Guards, Planned, PreviousValue, REGISTRY, RULE_BUDGET,
+    Since,
 };
 use lockstep_record::event::Refusal;
 use lockstep_runtime::notation::feature_value;
@@ -22,24 +24,14 @@ pub(in crate::admin) struct Explainer<'a> {
     pub by: &'a [FeatureChanged],
 }
 
-/// The feature and instrument that a command targets. `None` if it names no known feature.
-pub(super) fn target(command: &Command) -> Option<(&'static Feature, Option<&str>)> {
-    let (name, symbol) = match command {
-        Command::ActivateFeature(wanted) => (&wanted.name, &wanted.symbol),
-        Command::RevertFeature(wanted) => (&wanted.name, &wanted.symbol),
-        Command::FinaliseFeature(wanted) => (&wanted.name, &None),
-        Command::ConfirmFeature(wanted) => (wanted.name.as_ref()?, &None),
-        _ => return None,
-    };
-    Some((feature_of(name).ok()?, symbol.as_deref()))
-}
-
 /// The command line that requested a pending change.
 fn command_of(pending: &PendingChange) -> String {
+    let name = pending.name();
     match (&pending.feature, pending.action) {
-        (Some(feature), PendingAction::Finalise) => format!("feature finalise {}", feature.name),
-        (Some(feature), PendingAction::Revert) => format!("feature revert {}", feature.name),
-        (Some(feature), _) => format!("feature activate {}={}", feature.name, feature.value),
+        (Some(_), PendingAction::Finalise) => format!("feature finalise {name}"),
+        (Some(_), PendingAction::Revert) => format!("feature revert {name}"),
+        (Some(feature), PendingAction::SetRuleFields) => format!("rule set {}", feature.value),
+        (Some(feature), _) => format!("feature activate {name}={}", feature.value),
         (None, _) => "feature operators 1".to_owned(),
     }
 }
@@ -75,13 +67,14 @@ impl Explainer<'_> {
     /// Formats a pending change with its operator and time.
     pub fn describe_pending(&self, pending: &PendingChange) -> String {
         let what = match (&pending.feature, pending.action) {
+            _ if pending.rule_fields.is_some() => pending.rule_fields.iter().map(SetRuleFields::text).collect(),
             (Some(feature), PendingAction::Finalise) => {
-                format!("finalising {} at {}", feature.name, feature.value)
+                format!("finalising {} at {}", pending.name(), feature.value)
             }
             (Some(feature), _) => {
                 let symbol = feature.symbol.as_ref();
                 let symbol = symbol.map_or_else(String::new, |symbol| format!(" for {symbol}"));
-                format!("{}={}{symbol}", feature.name, feature.value)
+                format!("{}={}{symbol}", pending.name(), feature.value)
             }
             (None, _) => "a return to one operator".to_owned(),
         };
@@ -108,7 +101,7 @@ impl Explainer<'_> {
         let Some((feature, symbol)) = target(command) else {
             return general.to_owned();
         };
-        let name = feature.name;
+        let name = current.name_in(command).unwrap_or(feature.name);
         let text = |value| feature_value(feature, value);
         let active = current.state(feature).active;
         let needed = Feature::of_number(feature.needs).map_or("", |needed| needed.name);
@@ -180,6 +173,20 @@ impl Explainer<'_> {
             (Refusal::RuleUnknown | Refusal::RuleUpgrade, Command::ActivateFeature(wanted)) => {
                 format!("{name} is {}, and cannot become {}: {general}", current.value(feature, None), wanted.value)
             }
+            (Refusal::RuleName, Command::ActivateFeature(wanted)) => match current.rule_name(feature) {
+                Some(held) if name == feature.name => format!(
+                    "{name} has the rule {held}, which an unnamed rule cannot replace: begin the file with `rule NAME`"
+                ),
+                _ if name == feature.name => format!("{name} can only have a named rule: use order_rule"),
+                None if feature.rule_slot() == Some(0) && current.features.order_rules[0] != 0 => format!(
+                    "{name} would replace the unnamed rule: to give that rule this name, add `upgrades {}`",
+                    current.features.order_rules[0]
+                ),
+                _ => format!("{} cannot become {}: {general}", feature.name, wanted.value),
+            },
+            (Refusal::RuleBudget, Command::ActivateFeature(wanted)) => {
+                over_budget(feature, &wanted.value, current).unwrap_or_else(|| general.to_owned())
+            }
             (Refusal::FeatureFinal, _) => format!("{name} is final: its value cannot change"),
             (Refusal::FeatureNeeds, Command::FinaliseFeature(_)) => {
                 format!("{name} needs {needed}: finalise that feature first")
@@ -190,6 +197,11 @@ impl Explainer<'_> {
             (Refusal::FeatureNeeded, _) if name == "rules_2" => {
                 "a rule of version 2 is in force, previous, scheduled or unconfirmed: see `lockstep rule show`, and first \
                  deploy a rule of version 1 twice, or run `lockstep feature revert order_rule --default`".to_owned()
+            }
+            (Refusal::FeatureNeeded, _) if name == "named_rules" => {
+                "a named rule is in force, previous, scheduled or unconfirmed: see `lockstep rule show`, and first \
+                 switch each one off with `lockstep feature revert NAME --default`. To clear a previous one, deploy the \
+                 unnamed rule again".to_owned()
             }
             (Refusal::FeatureNeeded, _) => dependent_remedy(feature, current).unwrap_or_else(|| general.to_owned()),
             (Refusal::FeatureScope, _) if symbol.is_some() && !feature.per_instrument => {
@@ -224,8 +236,13 @@ impl Explainer<'_> {
             Command::ConfirmFeature(_) => confirmed.and_then(|change| change.symbol.as_deref()),
             _ => symbol,
         };
+        if let (Command::ConfirmFeature(_), Some(PendingChange { rule_fields: Some(set), .. })) =
+            (command, &before.pending)
+        {
+            return vec![format!("confirmed: {}", set.text())];
+        }
         let scope = symbol.map_or_else(String::new, |symbol| format!(" for {symbol}"));
-        let name = format!("{}{scope}", feature.name);
+        let name = format!("{}{scope}", before.name_in(command).unwrap_or(feature.name));
         let [old, new] = [before, after].map(|current| current.value(feature, symbol));
         let was = before.state(feature);
         let is = after.state(feature);
@@ -248,12 +265,12 @@ impl Explainer<'_> {
         if before.features.instrument_limits && !after.features.instrument_limits {
             lines.push("the limits of all instruments are deleted; an activation does not restore them".to_owned());
         }
-        if feature.name == "order_rule" {
+        if let Some(slot) = feature.rule_slot() {
             let to = match is.planned {
                 Some(planned) if was.planned != is.planned => planned.value.unwrap_or(0) as u32,
-                _ => after.features.order_rule,
+                _ => after.features.order_rules[slot],
             };
-            lines.extend(lost_rule_state(before, to));
+            lines.extend(lost_rule_state(before, slot, to));
         }
         let own = after.overrides(feature);
         if symbol.is_none() && !own.is_empty() {
@@ -295,7 +312,7 @@ impl Explainer<'_> {
             } else if had_guards && has_none {
                 lines.push(format!(
                     "the previous value's guards are removed: `lockstep feature activate {}={new} --guard …` sets new ones",
-                    feature.name
+                    after.rule_name(feature).unwrap_or(feature.name)
                 ));
             }
         }
@@ -318,8 +335,8 @@ impl Explainer<'_> {
 }
 
 /// Describes a change that awaits a second operator.
-fn pending_outcome(pending: &PendingChange, before: &FeatureSnapshot) -> Vec<String> {
-    let name = pending.feature.as_ref().map_or("operators", |f| &*f.name);
+pub(super) fn pending_outcome(pending: &PendingChange, before: &FeatureSnapshot) -> Vec<String> {
+    let name = pending.name();
     let mut lines = vec![format!(
         "it has no effect until another user confirms it within ten minutes: `lockstep feature confirm {name}`"
     )];
@@ -332,8 +349,11 @@ fn pending_outcome(pending: &PendingChange, before: &FeatureSnapshot) -> Vec<Str
     if let Some(replaced) = &before.pending {
         lines.push(format!("it replaces your pending `{}`, which can no longer be confirmed", command_of(replaced)));
     }
-    if let Some(wanted) = pending.feature.as_ref().filter(|wanted| wanted.name == "order_rule") {
-        lines.extend(wanted.value.parse::<u32>().into_iter().flat_map(|to| lost_rule_state(before, to)));
+    if let Some(wanted) = &pending.feature
+        && pending.action != PendingAction::SetRuleFields
+        && let Some(slot) = Feature::of_name(&wanted.name).and_then(Feature::rule_slot)
+    {
+        lines.extend(wanted.value.parse::<u32>().into_iter().flat_map(|to| lost_rule_state(before, slot, to)));
     }
     lines
 }
@@ -366,9 +386,21 @@ fn dependent_remedy(feature: &Feature, current: &FeatureSnapshot) -> Option<Stri
     })
 }
 
-/// Describes the state that is lost when rule `to` replaces the rule in force. 0 is no rule.
-fn lost_rule_state(current: &FeatureSnapshot, to: u32) -> Vec<String> {
-    let from = current.features.order_rule;
+/// Explains that rule `number` does not fit the budget of all rules.
+fn over_budget(feature: &Feature, number: &str, current: &FeatureSnapshot) -> Option<String> {
+    let size = current.rule(number.parse().ok()?)?.size;
+    let others =
+        current.reserved_operations.iter().sum::<usize>() - current.reserved_operations[feature.rule_slot()?];
+    Some(format!(
+        "the rule has {size} operations and literals, but the other rules take {others} of the {RULE_BUDGET} that all \
+         may have. Each counts with the largest of its versions that are in force, previous or scheduled, which \
+         `lockstep rule show` lists. Shorten this rule, or deploy a shorter version of another one twice"
+    ))
+}
+
+/// Describes the state that is lost when rule `to` replaces the rule in a slot. 0 is no rule.
+fn lost_rule_state(current: &FeatureSnapshot, slot: usize, to: u32) -> Vec<String> {
+    let from = current.features.order_rules[slot];
     let upgrades = |new, old| current.rule(new).is_some_and(|rule| rule.upgrades == Some(old));
     let has_state = |number| current.rule(number).is_some_and(|rule| rule.has_state);
     let mut lines = Vec::new();

@@ -35,12 +35,14 @@ impl CommandContext {
         wanted: &FeatureValue,
         identity: &str,
     ) -> Result<FeatureChecked, Problem> {
+        let command = super::rule_names::resolved(&self.queries, &Command::ActivateFeature(wanted.clone())).await?;
+        let Command::ActivateFeature(wanted) = &command else { unreachable!("only the name has changed") };
+        self.check_own_support(&command)?;
         let (mut checked, _) = check(&self.queries, &self.explainer(), wanted).await?;
         let current = FeatureSnapshot::now(&self.queries).await?;
         let by_other =
             |change: &PendingChange| operator_name(change.by.as_bytes()) != operator_name(identity.as_bytes());
         if checked.refusal.is_none() && current.needs_confirmation && current.pending.as_ref().is_some_and(by_other) {
-            let command = Command::ActivateFeature(wanted.clone());
             let why = Refusal::FeaturePending;
             checked.refusal = Some(self.explainer().refusal(why, &command, &current));
         }

@@ -1,14 +1,14 @@
 //! A point-in-time copy of the feature state, and its admin views.
 
-use super::{guard_view, time_of};
+use super::{feature_of, guard_view, time_of};
 use crate::admin::views::{self, PendingTransfers};
 use lockstep_api::admin::protocol::{
-    Applied, FeatureGuard, FeatureOperators, FeatureValue, FeatureView, OverrideView, PendingAction, PendingChange,
-    PlannedView, Problem, SinceView,
+    Applied, Command, FeatureGuard, FeatureOperators, FeatureValue, FeatureView, IdOrName, OverrideView, PendingAction,
+    PendingChange, PlannedView, Problem, RuleValue, SetRuleFields, SinceView,
 };
 use lockstep_core::{
-    Active, CONFIRMATION_TIME, Feature, FeatureState, Features, Guard, Member, PreviousValue, REGISTRY, StateMachine,
-    UnconfirmedChange,
+    Active, CONFIRMATION_TIME, Feature, FeatureState, Features, Guard, Member, PreviousValue, REGISTRY, RULE_SLOTS,
+    StateMachine,
 };
 use lockstep_pipeline::queries::EngineQueries;
 use lockstep_record::command as body;
@@ -27,10 +27,11 @@ struct Override {
     needed: Option<Refusal>,
 }
 
-/// What decides whether a swap keeps the state of a stored rule.
-#[derive(Clone, Copy)]
+/// What the explanation of a swap needs to know about a stored rule.
 pub(super) struct RuleSummary {
     number: u32,
+    name: Option<String>,
+    pub size: usize,
     pub upgrades: Option<u32>,
     pub has_state: bool,
     pub has_firm_state: bool,
@@ -43,7 +44,10 @@ pub(in crate::admin) struct FeatureSnapshot {
     states: Vec<FeatureState>,
     own: Vec<Override>,
     rules: Vec<RuleSummary>,
-    pub has_full_rule_backlog: bool,
+    /// By slot.
+    pub has_full_rule_backlog: [bool; RULE_SLOTS],
+    /// Each slot's part of the rules' budget.
+    pub reserved_operations: [usize; RULE_SLOTS],
     pub members: Vec<Member>,
     pub needs_confirmation: bool,
     pub pending: Option<PendingChange>,
@@ -61,6 +65,8 @@ impl FeatureSnapshot {
         });
         let rules = machine.rules().iter().map(|stored| RuleSummary {
             number: stored.number,
+            name: stored.rule.name().map(str::to_owned),
+            size: stored.rule.size(),
             upgrades: stored.rule.upgrades(),
             has_firm_state: !stored.rule.schemas().0[Scope::Firm as usize].is_empty(),
             has_state: stored.rule.schemas().0.iter().any(|schema| !schema.is_empty()),
@@ -76,10 +82,11 @@ impl FeatureSnapshot {
             })),
             own: own.collect(),
             rules: rules.collect(),
-            has_full_rule_backlog: machine.has_full_rule_backlog(),
+            has_full_rule_backlog: std::array::from_fn(|slot| machine.has_full_rule_backlog(slot)),
+            reserved_operations: std::array::from_fn(|slot| machine.reserved_operations(slot)),
             members: machine.members().to_vec(),
             needs_confirmation: machine.needs_confirmation(),
-            pending: machine.pending_change().and_then(|pending| view_of(machine, pending)),
+            pending: pending_view(machine),
         }
     }
 
@@ -97,8 +104,28 @@ impl FeatureSnapshot {
         &self.states[feature.number as usize - 1]
     }
 
-    pub(super) fn rule(&self, number: u32) -> Option<RuleSummary> {
-        self.rules.iter().copied().find(|rule| rule.number == number)
+    pub(super) fn rule(&self, number: u32) -> Option<&RuleSummary> {
+        self.rules.iter().find(|rule| rule.number == number)
+    }
+
+    /// The name of the order rule that a feature has in force, or else has scheduled.
+    pub(super) fn rule_name(&self, feature: &Feature) -> Option<&str> {
+        let in_force = Some(self.features.order_rules[feature.rule_slot()?]).filter(|number| *number != 0);
+        let planned = || Some(self.state(feature).planned?.value? as u32);
+        self.rule(in_force.or_else(planned)?)?.name.as_deref()
+    }
+
+    /// What the operator calls the feature of a command: the name of the rule that it concerns, or else its own.
+    pub(super) fn name_in(&self, command: &Command) -> Option<&str> {
+        let (feature, _) = target(command)?;
+        let rule_name = match command {
+            Command::ActivateFeature(wanted) if feature.rule_slot().is_some() => {
+                wanted.value.parse().ok().and_then(|number| self.rule(number)?.name.as_deref())
+            }
+            Command::ConfirmFeature(_) => self.pending.as_ref().and_then(|pending| pending.rule_name.as_deref()),
+            _ => self.rule_name(feature),
+        };
+        Some(rule_name.unwrap_or(feature.name))
     }
 
     pub fn is_final(&self, feature: &Feature) -> bool {
@@ -150,7 +177,7 @@ impl FeatureSnapshot {
     }
 
     /// All features of this binary, by number.
-    fn views(&self) -> Vec<FeatureView> {
+    pub(super) fn views(&self) -> Vec<FeatureView> {
         let all = REGISTRY.iter().zip(&self.states);
         let all = all.map(|(feature, state)| {
             let of_this = |pending: &&PendingChange| {
@@ -158,6 +185,7 @@ impl FeatureSnapshot {
                 change.is_some_and(|change| change.name == feature.name)
             };
             FeatureView {
+                rule_name: self.rule_name(feature).map(str::to_owned),
                 instruments: self.overrides(feature),
                 pending: self.pending.as_ref().filter(of_this).cloned(),
                 ..view(feature, self.features.value(feature), state)
@@ -203,8 +231,10 @@ pub fn symbol_of(machine: &StateMachine, instrument: InstrumentId) -> Option<Str
 }
 
 /// The change that awaits a second operator. `None` if this binary does not support its feature.
-fn view_of(machine: &StateMachine, pending: &UnconfirmedChange) -> Option<PendingChange> {
+pub(super) fn pending_view(machine: &StateMachine) -> Option<PendingChange> {
+    let pending = machine.pending_change()?;
     let record = pending.record();
+    let rule_fields = record.body::<body::SetRuleFields>().map(|body| fields_view(machine, &record, body));
     let (action, feature) = if let Some(body) = record.body::<body::ActivateFeature>() {
         (PendingAction::Activate, Some(wanted(machine, &record, body)?))
     } else if let Some(body) = record.body::<body::FinaliseFeature>() {
@@ -229,6 +259,10 @@ fn view_of(machine: &StateMachine, pending: &UnconfirmedChange) -> Option<Pendin
             ..FeatureValue::default()
         };
         (PendingAction::Revert, Some(value))
+    } else if let Some(body) = record.body::<body::SetRuleFields>() {
+        let name = Feature::of_number(body.feature.to_native())?.name.to_owned();
+        let value = FeatureValue { name, value: body.rule.to_string(), ..FeatureValue::default() };
+        (PendingAction::SetRuleFields, Some(value))
     } else {
         (PendingAction::OneOperator, None)
     };
@@ -236,11 +270,23 @@ fn view_of(machine: &StateMachine, pending: &UnconfirmedChange) -> Option<Pendin
     let by = String::from_utf8_lossy(operator.map_or(&[], |part| part.value));
     Some(PendingChange {
         action,
+        rule_name: feature.as_ref().and_then(|change| pending_rule_name(machine, action, change)),
+        rule_fields,
         feature,
         by: by.into_owned(),
         record: pending.since.sequence.0,
         until: pending.since.timestamp.0 + CONFIRMATION_TIME,
     })
+}
+
+/// The name of the rule that a pending change reverts, or else of the one whose number it has.
+fn pending_rule_name(machine: &StateMachine, action: PendingAction, change: &FeatureValue) -> Option<String> {
+    let slot = Feature::of_name(&change.name)?.rule_slot()?;
+    let stored = match action {
+        PendingAction::Revert => machine.rule_in_force(slot),
+        _ => machine.rules().iter().find(|stored| change.value.parse() == Ok(stored.number)),
+    };
+    stored?.rule.name().map(str::to_owned)
 }
 
 /// Decodes an activation record into the operator's notation.
@@ -258,6 +304,7 @@ fn wanted(machine: &StateMachine, record: &Record<'_>, body: &body::ArchivedActi
         guards: guards.map(|guard| guard_view(&guard)).collect(),
         no_guards: parts(PartTag::FEATURE_NO_GUARDS).next().is_some(),
         without: parts(PartTag::FEATURE_EXEMPT_NODE).filter_map(|part| part.u64()).collect(),
+        discard_state: false,
     })
 }
 
@@ -275,6 +322,7 @@ fn view(feature: &Feature, value: u64, state: &FeatureState) -> FeatureView {
     FeatureView {
         number: feature.number,
         name: feature.name.to_owned(),
+        rule_name: None,
         description: feature.text.to_owned(),
         value_type: views::lower(feature.value_type),
         value: text(value),
@@ -296,4 +344,29 @@ fn view(feature: &Feature, value: u64, state: &FeatureState) -> FeatureView {
         }),
         pending: None,
     }
+}
+
+/// Decodes a record that sets a rule's fields into its command.
+fn fields_view(machine: &StateMachine, record: &Record<'_>, body: &body::ArchivedSetRuleFields) -> SetRuleFields {
+    let text = record.parts().find(PartTag::RULE_FIELDS).map_or(&[][..], |part| part.value);
+    let text = String::from_utf8_lossy(text);
+    let values = text.split(' ').filter_map(|assignment| assignment.split_once('='));
+    SetRuleFields {
+        rule: body.rule.to_native(),
+        firm: machine.firm_of(body.firm.to_native()).map(|firm| IdOrName::Name(views::text(&firm.code))),
+        symbol: symbol_of(machine, InstrumentId(body.instrument.to_native())),
+        values: values.map(|(name, value)| RuleValue { name: name.to_owned(), value: value.to_owned() }).collect(),
+    }
+}
+
+/// The feature and instrument that a command targets. `None` if it names no known feature.
+pub(super) fn target(command: &Command) -> Option<(&'static Feature, Option<&str>)> {
+    let (name, symbol) = match command {
+        Command::ActivateFeature(wanted) => (&wanted.name, &wanted.symbol),
+        Command::RevertFeature(wanted) => (&wanted.name, &wanted.symbol),
+        Command::FinaliseFeature(wanted) => (&wanted.name, &None),
+        Command::ConfirmFeature(wanted) => (wanted.name.as_ref()?, &None),
+        _ => return None,
+    };
+    Some((feature_of(name).ok()?, symbol.as_deref()))
 }

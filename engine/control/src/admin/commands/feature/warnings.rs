@@ -231,11 +231,9 @@ pub(super) fn of_guard(machine: &StateMachine, feature: &Feature, value: u64, gu
     Some(format!("warning: the guard on {what} is never exceeded: {why}"))
 }
 
-/// For an activation of `order_rule`: why the new rule can never cause a reject that the guard counts.
+/// For an activation of an order rule: why the new rule can never cause a reject that the guard counts.
 fn missing_reject(machine: &StateMachine, feature: &Feature, value: u64, guard: &Guard) -> Option<String> {
-    if feature.name != "order_rule" {
-        return None;
-    }
+    feature.rule_slot()?;
     let stored = machine.rules().iter().find(|it| u64::from(it.number) == value)?;
     let codes = Vec::from_iter(RejectCode::ALL.into_iter().filter(|code| stored.rule.can_reject(*code)));
     if codes.is_empty() {

@@ -8,7 +8,7 @@ use crate::print::readable::{is_market, unscaled};
 use crate::print::record_line::fields_text;
 use lockstep_core::StateMachine;
 use lockstep_record::command::{Disconnect, EnterOrder, Login, ReplaceOrder, Resume};
-use lockstep_record::event::{ConnectionEnd, Control, Delivery, LoginRejectReason, Refusal, Rejected};
+use lockstep_record::event::{ConnectionEnd, Control, Delivery, LoginRejectReason, Refusal, Rejected, RejectingRule};
 use lockstep_record::{ClientOrderId, Kind, PartTag, Price, Quantity, Record, Scale};
 use lockstep_runtime::notation::Decimal;
 
@@ -38,6 +38,8 @@ pub struct AuditTrail {
     scale: Option<Scale>,
     /// The request's option LongClOrdID. Rejected does not repeat it.
     client_order_id: ClientOrderId,
+    /// The name and the number of the order rule that has refused the request.
+    rule: Option<(String, u32)>,
     commands: Vec<Command>,
     /// Number of records that the state machine had rejected before the current batch.
     refused: u64,
@@ -57,6 +59,7 @@ impl AuditTrail {
         out: &mut Out,
     ) {
         self.request = request(record);
+        self.rule = None;
         self.scale = scale;
         self.client_order_id = ClientOrderId::of_parts(record.parts());
         let source = record.header().source.session.0;
@@ -187,6 +190,10 @@ impl AuditTrail {
         out.row(Table::Logins, location, &cells);
     }
 
+    pub fn rejected_by(&mut self, rule: RejectingRule<'_>) {
+        self.rule = Some((rule.name.to_owned(), rule.number));
+    }
+
     /// The client's name for the current record's order.
     pub fn name_of<'a>(&'a self, rejected: &'a Rejected) -> &'a [u8] {
         self.client_order_id.or(&rejected.client_order_id)
@@ -223,6 +230,8 @@ impl AuditTrail {
             reason.as_str().into(),
             why.as_str().into(),
             Cell::ClientId(self.name_of(rejected)),
+            self.rule.as_ref().map(|(name, _)| name.as_str()).into(),
+            self.rule.as_ref().map(|(_, number)| *number).into(),
         ];
         out.row(Table::Rejects, location, &cells);
     }

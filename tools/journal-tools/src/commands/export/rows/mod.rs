@@ -18,7 +18,7 @@ use lockstep_core::StateMachine;
 use lockstep_feed::order_tracker::{LIFE_BEFORE, LiveOrder, OrderTracker};
 use lockstep_journal::BatchHeader;
 use lockstep_record::command::{MassCancel, ReplaceOrder};
-use lockstep_record::event::{Control, Delivery, Event, EventSink, Executed, ExecutedWithFee, Posting};
+use lockstep_record::event::{Control, Delivery, Event, EventSink, Executed, ExecutedWithFee, Posting, RejectingRule};
 use lockstep_record::ouch::{liquidity, side};
 use lockstep_record::{FirmId, InstrumentId, Locate, PartTag, Price, Quantity, Record, Sequence};
 use lockstep_runtime::notation::Decimal;
@@ -407,6 +407,10 @@ impl EventSink for Rows {
             }
             _ => {}
         }
+    }
+
+    fn rejected_by(&mut self, rule: RejectingRule<'_>) {
+        self.audit.rejected_by(rule);
     }
 
     fn wants_final_positions(&self) -> bool {

@@ -51,19 +51,21 @@ const STEPS: &[Step] = &[
         activate_mistake,
     ),
     (
-        "Deploy a rule, which is a small program that accepts or rejects each order.",
+        "Deploy two rules. A rule is a small program that accepts or rejects orders.",
         "A rule is a small typed program that accepts or rejects each order. Its source goes through the log, so it needs no\n\
-         new binary. This one limits the quantity, and sums the accepted quantities of each instrument.",
-        deploy_rule,
+         new binary. The rule `size` limits the quantity, and sums the accepted quantities of each instrument. The rule\n\
+         `credit` counts the orders of each firm, and the operator raises the limit of one firm.",
+        deploy_rules,
     ),
     (
         "Try to deploy a rule with a type error. It is refused.",
-        "It is checked before it can see an order, and rule 1 continues.",
+        "It is checked before it can see an order, and both rules continue.",
         refuse_rule,
     ),
     (
-        "Replace the first rule with a new version, which takes over its state.",
-        "The new rule doubles the limit for liquid instruments. It keeps their sums, and a migration calculates its new field.",
+        "Upgrade one rule, which migrates its state. The other keeps its own.",
+        "The new rule doubles the limit for liquid instruments. It keeps their sums, and a migration calculates its new field.\n\
+         The rule `credit` still has its counts, and the limit that the operator has set.",
         upgrade_rule,
     ),
 ];
@@ -71,14 +73,27 @@ const STEPS: &[Step] = &[
 const LIMIT: &str = "quantity_max=50000000 --symbol SHIBUSDT";
 
 const FIRST_RULE: &str = "\
+rule size
 state volume: number = 0
 reject fat_finger if quantity > 20_000_000
 next volume = volume + quantity
 ";
 
-const ILL_TYPED_RULE: &str = "reject fat_finger if quantity + is_buy > 100\n";
+const SECOND_RULE: &str = "\
+rule credit
+state orders: number = 0 per firm
+state limit: number = 10_000_000 per firm
+reject restricted if orders >= limit
+next orders = orders + 1
+";
+
+/// A limit that only an operator's command can have produced.
+const RAISED_LIMIT: &str = "25000000";
+
+const ILL_TYPED_RULE: &str = "rule size\nreject fat_finger if quantity + is_buy > 100\n";
 
 const UPGRADED_RULE: &str = "\
+rule size
 upgrades 1
 state volume: number = 0
 state is_liquid: bool = false
@@ -160,11 +175,14 @@ fn activate_mistake(operator: &mut Operator) -> Result<(), DemoError> {
     operator.await_output("feature history", "reverted by its guard")
 }
 
-fn deploy_rule(operator: &mut Operator) -> Result<(), DemoError> {
+fn deploy_rules(operator: &mut Operator) -> Result<(), DemoError> {
     operator.run_on_leader("feature activate rules=on")?;
+    operator.run_on_leader("feature activate named_rules=on")?;
     deploy(operator, "size.rule", FIRST_RULE)?;
+    deploy(operator, "credit.rule", SECOND_RULE)?;
+    operator.run_on_leader(&format!("rule set 2 limit={RAISED_LIMIT} --firm 1"))?;
     let wanted = operator.responses.len() + 500;
-    operator.trade_until("orders under the rule", |operator| operator.responses.len() >= wanted)?;
+    operator.trade_until("orders under the rules", |operator| operator.responses.len() >= wanted)?;
     operator.run_on_leader("rule show")
 }
 
@@ -178,7 +196,8 @@ fn refuse_rule(operator: &mut Operator) -> Result<(), DemoError> {
 
 fn upgrade_rule(operator: &mut Operator) -> Result<(), DemoError> {
     deploy(operator, "liquid.rule", UPGRADED_RULE)?;
-    operator.run_on_leader("rule show")
+    operator.run_on_leader("rule show size")?;
+    operator.await_output("rule show credit", RAISED_LIMIT)
 }
 
 fn deploy(operator: &mut Operator, name: &str, source: &str) -> Result<(), DemoError> {

@@ -3,6 +3,7 @@
 use crate::support::fixture::{Fixture, plan, stop_cleanly};
 use crate::support::guides::{blocks, run_page};
 use crate::support::process::{shell, succeed};
+use crate::support::wait::wait_until;
 use lockstep_harness::child::WithDeadline;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -18,10 +19,14 @@ fn exits(code: i32, script: &str, directory: &Path) -> String {
     text
 }
 
+fn squeezed(text: &str) -> String {
+    Vec::from_iter(text.split_whitespace()).join(" ")
+}
+
 /// Ignores the padding of tables.
 #[track_caller]
 fn assert_contains(text: &str, parts: &[&str]) {
-    let words = Vec::from_iter(text.split_whitespace()).join(" ");
+    let words = squeezed(text);
     for part in parts {
         assert!(words.contains(part), "{part:?} is missing: {text}");
     }
@@ -108,13 +113,12 @@ fn the_guide_to_version_2_works_as_written() {
     assert_contains(&exits(0, edit, path), &["the state migrated from rule 1"]);
     order(1, "--user T1 buy 1001 AAPL 100");
     let rename = "sed s/bought/spent/g daily.rule >renamed.rule && lockstep rule deploy renamed.rule";
-    for command in [rename, "lockstep feature activate order_rule=1"] {
-        assert_contains(&exits(1, &format!("{command} --timeout 60s"), path), &["bought: number", "--discard-state"]);
-    }
+    assert_contains(&exits(1, &format!("{rename} --timeout 60s"), path), &["bought: number", "--discard-state"]);
     // Regression: with the `revert` that the checker asks for, a renamed field lost its values unasked.
     let upgrade = "sed '1a upgrades 2' renamed.rule >lossy.rule && echo 'revert bought = spent' >>lossy.rule";
     let refusal = exits(1, &format!("{upgrade} && lockstep rule deploy lossy.rule --timeout 60s"), path);
-    assert_contains(&refusal, &["Add `migrate FIELD = old.bought`"]);
+    assert_contains(&refusal, &["`migrate FIELD = old.bought`"]);
+    assert_contains(&exits(1, "lockstep feature activate order_rule=3 --timeout 60s", path), &["--discard-state"]);
     order(1, "--user T1 buy 1001 AAPL 100");
 
     // Regression: a revert dropped the firms' state without a word, and the guide's way to version 1 was refused.
@@ -125,7 +129,12 @@ fn the_guide_to_version_2_works_as_written() {
         "lockstep rule deploy old.rule --discard-state --timeout 60s && lockstep rule deploy new.rule --timeout 60s",
         path,
     );
-    let reverted = exits(0, "lockstep feature revert order_rule --timeout 60s", path);
+    // Regression: a revert discarded state without the consent that a deployment needs.
+    for option in ["", "--default", "--default --yes", "--default --at day-open"] {
+        let refusal = exits(1, &format!("lockstep feature revert order_rule {option} --timeout 60s"), path);
+        assert_contains(&refusal, &["state of rule 5 for good", "restricts: n.", "--discard-state"]);
+    }
+    let reverted = exits(0, "lockstep feature revert order_rule --discard-state --timeout 60s", path);
     assert_contains(&reverted, &["the firms' state of rule 5 is discarded"]);
     run_page("Return to version 1", path);
 
@@ -139,6 +148,47 @@ fn the_guide_to_version_2_works_as_written() {
     stop_cleanly(venue);
     assert_eq!(warnings("--dir data"), online);
     assert_contains(&warnings(""), &["not compared"]);
+}
+
+#[test]
+fn the_guides_to_several_rules_and_their_fields_work_as_written() {
+    let (fixture, venue) = Fixture::serving(plan());
+    let path = fixture.directory.path.as_path();
+    let order = |code: i32, arguments: &str| {
+        let command = format!("lockstep order --address {} --timeout 60s {arguments}", venue.address);
+        exits(code, &format!("LOCKSTEP_PASSWORD='{}' {command}", fixture.directory.password), path)
+    };
+    let printed = run_page("Deploy two rules", path);
+    assert_contains(&printed, &["unchanged: rule 1 (throttle)", "throttle 1 in force", "credit 2 in force"]);
+    order(0, "--user T1 buy 900 AAPL 100");
+    assert_contains(&order(0, "--user T2 sell 900 AAPL 100"), &["executed"]);
+    let throttle = || json_of("lockstep rule show throttle --json", path)["state"].clone();
+    let before = throttle();
+    assert_contains(&order(1, "--user T1 buy 101 AAPL 100"), &["(0x22)"]);
+    assert_eq!(throttle(), before);
+
+    let printed = run_page("Change one rule", path);
+    let expected = ["credit will be 3", "throttle: 1 -> throttle.rule", "throttle is 1; it was 4", "scheduled 3 when"];
+    assert_contains(&printed, &expected);
+    assert_eq!(throttle(), before);
+
+    let printed = run_page("Set a field of a rule", path);
+    let guide = include_str!("../../../../../docs/how-to/set-rule-field.md");
+    assert!(printed.ends_with(blocks(guide, "text")[0]), "{printed}");
+    order(0, "--user T1 buy 2500 AAPL 100");
+    order(1, "--user T1 buy 2501 AAPL 100");
+    assert_contains(&exits(2, "lockstep rule set credit limit=1 --firm DEMO", path), &["the rule's number"]);
+
+    let counters = || exits(0, "lockstep counters", path);
+    let has_both = |text: &str| ["credit\"} 2", "throttle\"} 0"].iter().all(|it| squeezed(text).contains(it));
+    wait_until("the rejects of each rule", || has_both(&counters()));
+    stop_cleanly(venue);
+    assert_contains(&exits(0, "lockstep journal trace data T1:2", path), &["rule=credit rule_number=2"]);
+    let history = exits(0, "lockstep feature history data", path);
+    assert_contains(&history, &["(throttle) reverted: 4 -> 1", "rule set 2 limit=250000 bought=0 --firm DEMO by"]);
+    let export =
+        "lockstep journal export data --format csv --out out >/dev/null && cat out/rejects.csv out/operator.csv";
+    assert_contains(&exits(0, export, path), &[",credit,2", "set_rule_fields", "limit=250000 bought=0"]);
 }
 
 #[test]

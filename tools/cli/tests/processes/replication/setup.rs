@@ -341,6 +341,59 @@ fn the_clients_of_one_partition_notice_nothing_of_the_other() {
 }
 
 #[test]
+fn a_funded_pair_moves_to_another_partition() {
+    const NODES: [&str; 2] = ["partition-1/node-1", "partition-2/node-1"];
+    let mut machines = Machines::new();
+    let root = machines.at("");
+    machines.read_password(&succeed(&mut shell("lockstep init --preset continuous --config venue-1.toml", &root)));
+    let preset = fs::read_to_string(machines.at("venue-1.toml")).expect("the preset");
+    // The second partition has only the first pair, under another symbol.
+    let second = preset.split("[[instrument]]").take(2).collect::<Vec<_>>().join("[[instrument]]");
+    fs::write(machines.at("venue-2.toml"), second.replace("BTC-USD", "XBT-USD")).expect("a file");
+    for (number, name) in (1..).zip(NODES) {
+        let options = format!("{} --partition {number} --template ../venue-{number}.toml", init_settings());
+        let init = format!("lockstep init {options} --hosts {}.{number}", machines.network);
+        succeed(&mut shell(&format!("mkdir partition-{number} && cd partition-{number} && {init}"), &root));
+        machines.start(name, "lockstep serve");
+    }
+    let [old, new] = NODES.map(|name| machines.at(name));
+    let order = |partition: u8, user: &str, arguments: &str| {
+        let password = if user == "ALFA01" { &machines.password } else { &machines.beta_password };
+        let options = format!("--address {}.{partition}:9001 --user {user} --timeout 60s", machines.network);
+        machines.output("", &format!("LOCKSTEP_PASSWORD='{password}' lockstep order {options} {arguments} 2>&1"))
+    };
+    for (directory, deposit) in [(&old, "ALFA 1 BTC"), (&old, "BETA 5 ETH"), (&new, "ALFA 1 BTC")] {
+        succeed(&mut shell(&format!("lockstep admin deposit {deposit} --id 1 --timeout 60s"), directory));
+    }
+    assert!(order(1, "BETA01", "sell 5 ETH-BTC 0.031").contains("accepted"));
+    assert!(order(1, "ALFA01", "buy 1 ETH-BTC 0.031").contains("executed"));
+
+    let mut page = machines.page("Move an instrument to another cluster");
+    let shown = succeed(&mut page.next_in("the old cluster", &old));
+    assert!(shown.contains("0.031"), "{shown}");
+    assert!(order(1, "ALFA01", "buy 1 ETH-BTC 0.031").contains("rejected"));
+    fs::copy(old.join("moved.toml"), new.join("moved.toml")).expect("the entry");
+    succeed(&mut page.next_in("the new cluster", &new));
+    assert!(order(2, "ALFA01", "buy 1 ETH-BTC 0.031").contains("rejected"));
+    // The withdrawal succeeds only because the resting order is cancelled.
+    succeed(&mut page.next_in("the old cluster", &old));
+    succeed(&mut page.next_in("the new cluster", &new));
+    succeed(&mut page.next_in("the new cluster", &new));
+    page.close();
+
+    for (user, side) in [("BETA01", "sell"), ("ALFA01", "buy")] {
+        let printed = order(2, user, &format!("{side} 4 ETH-BTC 0.031"));
+        assert!(printed.contains("accepted") && !printed.contains("executed"), "{printed}");
+    }
+    succeed(&mut shell("lockstep admin --yes resume ETH-BTC", &new));
+    let balances = order(2, "ALFA01", "balances");
+    assert!(balances.contains("ETH: total 4,"), "{balances}");
+    let entry = fs::read_to_string(old.join("moved.toml")).expect("the entry");
+    let export = machines.output(NODES[1], "lockstep admin export");
+    assert!(entry.contains("taker_fee") && export.contains(entry.trim()), "{entry}\n{export}");
+}
+
+#[test]
 fn a_failed_voter_and_a_failed_standby_are_replaced() {
     let mut machines = Machines::bootstrap();
     machines.kill("node-3");

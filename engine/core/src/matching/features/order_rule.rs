@@ -18,7 +18,7 @@ use crate::table::PREFETCH_DISTANCE;
 use lockstep_record::event::{EventSink, RejectReason, RejectingRule};
 use lockstep_record::ouch::{cross, side, tif};
 use lockstep_record::{FirmId, Locate, Price, Quantity, Side};
-use lockstep_rule::{Inputs, RejectCode, Scope, State, Verdict};
+use lockstep_rule::{Inputs, RejectCode, Scope, Verdict};
 
 /// One accepted order in this many adds its states to the digest. The canonical form of a state costs about as much as
 /// a short rule, and a state that differs between nodes usually keeps differing.
@@ -71,30 +71,24 @@ impl StateMachine {
         let reads_quotes = in_force.iter().any(|(_, index)| self.order_rules.stored[index].rule.reads_quotes());
         let inputs = self.order_inputs(reads_quotes, subject, request);
         let OrderRules { stored, slots, .. } = &mut self.order_rules;
-        for (at, index) in in_force.iter() {
+        // Each rule advances its states as it accepts. That is undone if a later rule rejects.
+        for (position, (at, index)) in in_force.iter().enumerate() {
             let slot = &mut slots[at];
-            let [instrument, firm] = &mut slot.if_accepted;
-            *instrument = *slot.instruments.get_mut(stored, subject.instrument.0);
-            if !stored[index].rule.schemas()[Scope::Firm].is_empty() {
-                *firm = *slot.firms.get_mut(stored, subject.firm.0);
+            let instrument = slot.instruments.get_mut(stored, subject.instrument.0);
+            let firm = slot.firms.get_mut(stored, subject.firm.0);
+            if position + 1 != in_force.count() {
+                slot.before_order = [*instrument, *firm];
             }
             if let Verdict::Reject(code) = stored[index].rule.evaluate(&inputs, instrument, firm) {
+                self.order_rules.undo_order(position, subject);
                 return Err(RuleReject { slot: at, reason: reason_of(code) });
             }
         }
-        let is_sampled = self.last.reference.is_multiple_of(DIGEST_INTERVAL);
-        let mut keep = |state: &mut State, next: &State| {
-            *state = *next;
-            if is_sampled {
-                digest.rule_state(next);
-            }
-        };
-        for (at, index) in in_force.iter() {
-            let slot = &mut slots[at];
-            let [instrument, firm] = &slot.if_accepted;
-            keep(slot.instruments.get_mut(stored, subject.instrument.0), instrument);
-            if !stored[index].rule.schemas()[Scope::Firm].is_empty() {
-                keep(slot.firms.get_mut(stored, subject.firm.0), firm);
+        if self.last.reference.is_multiple_of(DIGEST_INTERVAL) {
+            let rules = &self.order_rules;
+            for (slot, _) in in_force.iter() {
+                let states = [rules.state(slot, subject.instrument), rules.firm_state(slot, subject.firm)];
+                states.iter().flatten().for_each(|state| digest.rule_state(state));
             }
         }
         Ok(())
@@ -211,6 +205,19 @@ impl StateMachine {
             is_continuous: instrument.state == TradingState::Trading,
             is_auction_only: request.cross_type != cross::CONTINUOUS,
             ..self.instrument_inputs(id)
+        }
+    }
+}
+
+impl OrderRules {
+    /// Restores the states of the first `count` rules, which have accepted an order that another one rejects.
+    #[cold]
+    fn undo_order(&mut self, count: usize, subject: RuleSubject) {
+        for (slot, _) in self.in_force.iter().take(count) {
+            let slot = &mut self.slots[slot];
+            let [instrument, firm] = slot.before_order;
+            *slot.instruments.get_mut(&self.stored, subject.instrument.0) = instrument;
+            *slot.firms.get_mut(&self.stored, subject.firm.0) = firm;
         }
     }
 }

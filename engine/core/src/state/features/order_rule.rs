@@ -47,8 +47,8 @@ pub(crate) struct Slot {
     pub instruments: States,
     /// By firm id. An entry has a meaning only for a defined firm, and if the rule has fields for firms.
     pub firms: States,
-    /// Scratch space: the states of an order's instrument and firm, in case all rules accept it.
-    pub if_accepted: [State; 2],
+    /// Scratch space: the states of an order's instrument and firm, in case a later rule rejects it.
+    pub before_order: [State; 2],
 }
 
 /// The rules in force, in the order in which they decide: the unnamed rule, and then the others by name.
@@ -69,11 +69,16 @@ pub(crate) struct Rehearsed {
 }
 
 impl RulesInForce {
+    #[inline(always)]
+    pub fn count(self) -> usize {
+        self.count.into()
+    }
+
     /// Each rule's slot, and its index among the stored rules.
     #[inline(always)]
     pub fn iter(self) -> impl Iterator<Item = (usize, usize)> {
-        let entries = self.entries.into_iter().take(self.count.into());
-        entries.map(|(slot, index)| (usize::from(slot) % RULE_SLOTS, usize::from(index)))
+        let entries = self.entries.into_iter().take(self.count());
+        entries.map(|(slot, index)| (usize::from(slot), usize::from(index)))
     }
 }
 
@@ -83,7 +88,7 @@ impl Default for OrderRules {
             in_force: None,
             instruments: States::new(Scope::Instrument),
             firms: States::new(Scope::Firm),
-            if_accepted: [State::EMPTY; 2],
+            before_order: [State::EMPTY; 2],
         };
         Self {
             stored: Vec::new(),

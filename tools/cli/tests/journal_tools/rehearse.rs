@@ -2,7 +2,7 @@
 
 use crate::common::{
     Command, Message, Output, Recorder, Request, USERS, activate, command, define_instrument, define_rule, enter,
-    gateway_login, login, members, only_for, replace, resume, revert, risk_bounds, small_venue,
+    gateway_login, login, members, only_for, operator, replace, resume, revert, risk_bounds, small_venue,
 };
 use crate::support::book::put;
 use crate::support::busy::{Busy, SECOND_DAY};
@@ -10,9 +10,10 @@ use crate::support::days::rolled_days;
 use crate::support::fixture::{ClosedJournal, OpenJournal, ToolOutput, begin, fingerprint, run_tool, stopped};
 use crate::support::trades::{break_trade, journal};
 use lockstep_bench::replay::builder::{BuildError, Records};
+use lockstep_core::Feature;
 use lockstep_record::PartTag;
 use lockstep_record::batch::BatchKind;
-use lockstep_record::command::EnterOrder;
+use lockstep_record::command::{ConfirmFeature, EnterOrder, SetFeatureOperators};
 use lockstep_record::event::{Control, NullSink};
 use serde_json::{Value, json};
 use std::path::Path;
@@ -320,6 +321,58 @@ fn a_new_named_rule_is_rehearsed_beside_the_recorded_changes_of_others() {
     assert_eq!(rehearsed["totals"]["rehearsed"]["reject_reasons"], json!({"0x22": 1, "0x28": 2}));
     let reserved = rule_file(&directory, &format!("rule price_max {body}"));
     assert_refused(&fixture, &["--rule", &reserved], 1, "cannot be called `price_max`");
+}
+
+/// Regression: the rehearsal had activated `named_rules` already, so the recorded request for it stayed pending. That
+/// blocked the other operator's deployment, and the report blamed the difference on the rehearsed rule.
+#[test]
+fn a_rehearsal_has_the_rules_that_two_operators_have_deployed() {
+    let by = |name: &str, command: Command| {
+        command.option(PartTag::OPERATOR, name).option(PartTag::OPERATOR_REQUEST, 7u64.to_le_bytes())
+    };
+    let confirm =
+        |name| operator(ConfirmFeature { feature: Feature::of_name(name).unwrap().number, _reserved: [0; 4] });
+    let fixture = journal(&[
+        small_venue(),
+        vec![activate("rules", 1), operator(SetFeatureOperators { operators: 2, _reserved: [0; 7] })],
+        vec![by("anna", activate("named_rules", 1))],
+        vec![by("ben", confirm("named_rules"))],
+        vec![by("ben", define_rule(1, "rule other reject restricted if quantity == 3"))],
+        vec![by("ben", activate("order_rule_2", 1))],
+        vec![by("anna", confirm("order_rule_2"))],
+        vec![command(1, 1, enter(1, b'B', 3, 100))],
+    ]);
+    let directory = TempDir::new().unwrap();
+    let rehearsed = report(&fixture, &["--rule", &rule_file(&directory, "rule new let a = 1")]);
+    assert_eq!(rehearsed["totals"]["recorded"]["reject_reasons"], json!({"0x22": 1}));
+    assert_eq!(rehearsed["totals"]["rehearsed"], rehearsed["totals"]["recorded"]);
+    assert_eq!(rehearsed["warnings"], json!([]));
+}
+
+/// Regressions: the baseline included the rejects of an earlier rule of the same name. After a revert of the feature,
+/// the rehearsal kept the deleted rules, and put one of them in force in place of the rule that got its number.
+#[test]
+fn a_new_rule_is_rehearsed_after_its_namesake_and_after_deleted_rules() {
+    let order = |number| vec![command(1, 1, enter(number, b'B', 3, 100))];
+    let fixture = journal(&[
+        small_venue(),
+        vec![activate("rules", 1), activate("named_rules", 1)],
+        vec![define_rule(1, "rule band reject restricted if quantity == 3"), activate("order_rule_2", 1)],
+        order(1),
+        vec![revert("order_rule_2")],
+        order(2),
+        vec![revert("named_rules")],
+        vec![activate("named_rules", 1), define_rule(1, "rule other let a = 1"), activate("order_rule_2", 1)],
+        order(3),
+    ]);
+    let directory = TempDir::new().unwrap();
+    for (name, range) in [("band", &["--until", "19"][..]), ("new", &[])] {
+        let file = rule_file(&directory, &format!("rule {name} let a = 1"));
+        let rehearsed = report(&fixture, &[&["--rule", &file], range].concat());
+        let recorded = &rehearsed["totals"]["recorded"];
+        assert_eq!((&recorded["accepted"], &recorded["rejects"]), (&json!(1), &json!(0)), "{name}");
+        assert_eq!((&rehearsed["totals"]["rehearsed"], &rehearsed["warnings"]), (recorded, &json!([])), "{name}");
+    }
 }
 
 #[test]

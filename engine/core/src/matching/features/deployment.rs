@@ -248,6 +248,11 @@ impl StateMachine {
 }
 
 impl Feature {
+    /// Whether stored rules can need this feature. Its revert deletes them.
+    pub fn admits_rules(&self) -> bool {
+        matches!(self.number, RULES | RULES_2 | NAMED_RULES)
+    }
+
     /// The feature that admits a version of the rule language. The first version needs only `rules`.
     pub fn of_language(version: Version) -> Option<&'static Self> {
         match version {

@@ -71,6 +71,14 @@ impl StateMachine {
         Ok(self.order_rules.stored.last().expect("it was just stored"))
     }
 
+    /// Takes over the request that awaits a second operator in `recorded`.
+    ///
+    /// The rehearsed change can make a recorded confirmation fail. Its request would then stay pending, and block those
+    /// of other operators.
+    pub fn copy_pending_change(&mut self, recorded: &Self) {
+        self.confirmation.pending = recorded.confirmation.pending;
+    }
+
     /// Gives a session the outbound stream numbers that it has in `recorded`.
     ///
     /// A recorded login or resume requests a number of the recorded stream. If the rehearsed change has shortened the

@@ -129,11 +129,12 @@ impl LogSink for Rehearsal<'_> {
         if has_changed && self.comparison.is_none() {
             let first = Point { sequence: header.first_sequence, time_ns: header.timestamp };
             let findings = Findings { first, ..Findings::default() };
-            self.comparison = Some(([Observer::new(recorded), Observer::new(second)], findings));
+            let observers = [recorded, second].map(|machine| Observer::new(machine, self.change.feature));
+            self.comparison = Some((observers, findings));
         }
         let applied = match &mut self.comparison {
             Some(([_, rehearsed], _)) => {
-                copy_stream_numbers(batch, recorded, second);
+                copy_recorded_state(batch, recorded, second);
                 self.second.apply(batch, rehearsed)
             }
             None => self.second.apply(batch, &mut NullSink),
@@ -155,8 +156,12 @@ impl LogSink for Rehearsal<'_> {
     }
 }
 
-/// Lets the logins and resumes of a batch succeed in `second` as they did in the recording.
-fn copy_stream_numbers(batch: &BatchView<'_>, recorded: &StateMachine, second: &mut StateMachine) {
+/// Lets the logins, resumes and requests for a second operator in a batch succeed in `second` as they did in the
+/// recording.
+fn copy_recorded_state(batch: &BatchView<'_>, recorded: &StateMachine, second: &mut StateMachine) {
+    if second.pending_change() != recorded.pending_change() {
+        second.copy_pending_change(recorded);
+    }
     let mut rest = batch.body();
     while let Ok((record, after)) = Record::parse(rest) {
         if matches!(record.header().kind, Kind::LOGIN | Kind::RESUME) {

@@ -15,11 +15,11 @@ use crate::read::journal_dir::{self, ArchiveArguments, OpenedJournal};
 use crate::replay::extent::Extent;
 use crate::replay::start;
 use crate::replay::{LogSink, after_back_out, replay};
-use change::Wanted;
+use change::{Change, Wanted};
 pub use change::{InvalidSetting, parse_setting};
 use clap::Args;
 use comparison::Rehearsal;
-use lockstep_core::StateMachine;
+use lockstep_core::{Feature, StateMachine};
 use lockstep_journal::BatchHeader;
 use lockstep_record::InstrumentId;
 use lockstep_record::event::{Control, Delivery, Event, EventSink, FeatureChange};
@@ -70,14 +70,14 @@ pub fn run(
     resolved.use_longest_free_slot(&end.machine, |feature| changes.affecting(feature.number, InstrumentId(0)));
     let feature = resolved.feature;
     let change = resolved.validate(&end.machine);
-    let last_change =
-        changes.affecting(feature.number, change.as_ref().map_or(InstrumentId(0), |change| change.instrument));
+    let last_change = match &change {
+        Ok(change) => changes.before(change),
+        Err(_) => changes.affecting(feature.number, InstrumentId(0)),
+    };
+    let name = change.as_ref().map_or(feature.name, |change| &change.name).to_owned();
     let refused = |reason: String| {
         let earlier = last_change.map_or_else(String::new, |last| {
-            format!(
-                ". To rehearse on the orders before the last change of {}, add --until {}",
-                feature.name, last.after
-            )
+            format!(". To rehearse on the orders before the last change of {name}, add --until {}", last.after)
         });
         Failure::new(ExitCode::CheckFailed, reason + &earlier)
     };
@@ -144,11 +144,23 @@ struct LastChanges {
     current: Batch,
     /// By feature and instrument. Instrument 0 is the venue.
     last: BTreeMap<(u32, InstrumentId), Batch>,
+    /// The numbers of the order rules that the current batch has replaced or switched off.
+    replaced: Vec<u64>,
+    /// By name, the last batch that did so with a rule of that name, in whichever slot.
+    last_of_rule: BTreeMap<String, Batch>,
+    /// The last revert that deleted stored rules. Their numbers are used again after it.
+    last_deletion: Option<Batch>,
 }
 
 impl LastChanges {
     fn affecting(&self, feature: u32, instrument: InstrumentId) -> Option<Batch> {
         self.last.get(&(feature, instrument)).max(self.last.get(&(feature, InstrumentId(0)))).copied()
+    }
+
+    /// The batch after which the baseline of a change is one value.
+    fn before(&self, change: &Change) -> Option<Batch> {
+        let of_rule = self.last_of_rule.get(&change.name).copied().max(self.last_deletion);
+        self.affecting(change.feature.number, change.instrument).max(change.feature.rule_slot().and(of_rule))
     }
 }
 
@@ -156,10 +168,15 @@ impl EventSink for LastChanges {
     fn deliver(&mut self, _: &Delivery, _: Event<'_>) {}
 
     fn control(&mut self, control: &Control) {
-        if let Control::FeatureChanged { feature, instrument, why, .. } = *control
+        if let Control::FeatureChanged { feature, instrument, before, after, why, .. } = *control
             && matches!(why, FeatureChange::Activated | FeatureChange::Reverted | FeatureChange::Guarded)
         {
             self.last.insert((feature, instrument), self.current);
+            match Feature::of_number(feature) {
+                Some(feature) if feature.rule_slot().is_some() => self.replaced.push(before),
+                Some(feature) if feature.admits_rules() && after == 0 => self.last_deletion = Some(self.current),
+                _ => {}
+            }
         }
     }
 }
@@ -167,5 +184,13 @@ impl EventSink for LastChanges {
 impl LogSink for LastChanges {
     fn batch(&mut self, header: &BatchHeader) {
         self.current = Batch { index: header.index, after: header.first_sequence - 1 };
+    }
+
+    fn batch_applied(&mut self, machine: &StateMachine) -> Result<(), Failure> {
+        for number in self.replaced.drain(..) {
+            let rule = machine.rules().iter().find(|stored| u64::from(stored.number) == number);
+            self.last_of_rule.extend(rule.map(|rule| (rule.label().to_owned(), self.current)));
+        }
+        Ok(())
     }
 }

@@ -5,10 +5,12 @@
 
 use crate::print::fields::trimmed;
 use crate::print::readable::is_market;
-use lockstep_core::StateMachine;
+use lockstep_core::{Feature, StateMachine};
 use lockstep_feed::order_tracker::{LiveOrder, OrderKey, OrderTracker};
-use lockstep_record::command::{EnterOrder, ReplaceOrder};
-use lockstep_record::event::{CancelReason, Control, Delivery, Event, EventSink, OrderState, RejectReason, UserRef};
+use lockstep_record::command::{ActivateFeature, ConfirmFeature, EnterOrder, ReplaceOrder};
+use lockstep_record::event::{
+    CancelReason, Control, Delivery, Event, EventSink, OrderState, Refusal, RejectReason, UserRef,
+};
 use lockstep_record::ouch::side;
 use lockstep_record::{InstrumentId, Kind, Locate, PartTag, Price, Quantity, Record, Scale, Sequence, SessionId};
 use lockstep_runtime::notation::Decimal;
@@ -163,13 +165,15 @@ pub struct Observer {
     sequence: u64,
     /// The order that the current record enters or replaces. A reject names neither its instrument nor its firm.
     request: Option<Order>,
-    /// True if the current record defines a rule or activates a feature. A rehearsed rule has taken the next rule
-    /// number and has activated `rules`, so such a record may be refused without any effect on orders.
-    may_be_redundant: bool,
+    /// The number of the rehearsed feature.
+    feature: u32,
+    /// True if the current record activates that feature. It only schedules a change that the range does not reach, so
+    /// its refusal affects no order.
+    is_about_feature: bool,
 }
 
 impl Observer {
-    pub fn new(machine: &StateMachine) -> Self {
+    pub fn new(machine: &StateMachine, rehearsed: &Feature) -> Self {
         let mut tracker = OrderTracker::default();
         tracker.begin(machine);
         let sequence = machine.last_sequence().0;
@@ -180,7 +184,8 @@ impl Observer {
             tracker,
             sequence,
             request: None,
-            may_be_redundant: false,
+            feature: rehearsed.number,
+            is_about_feature: false,
         }
     }
 
@@ -219,7 +224,8 @@ impl EventSink for Observer {
         self.sequence = sequence.0;
         self.request = self.order_in(record);
         let kind = record.header().kind;
-        self.may_be_redundant = matches!(kind, Kind::DEFINE_RULE | Kind::ACTIVATE_FEATURE | Kind::CONFIRM_FEATURE);
+        self.is_about_feature = record.body::<ActivateFeature>().is_some_and(|it| it.feature == self.feature)
+            || record.body::<ConfirmFeature>().is_some_and(|it| it.feature == self.feature);
         if matches!(kind, Kind::BREAK_TRADE | Kind::OPERATOR_CANCEL) {
             self.numbered.push(sequence.0);
         }
@@ -246,7 +252,9 @@ impl EventSink for Observer {
     fn control(&mut self, control: &Control) {
         let is_refused = match control {
             Control::LoginRejected { .. } | Control::ResumeRefused { .. } => true,
-            Control::OperatorResult { refusal, .. } => refusal.is_some() && !self.may_be_redundant,
+            // A rehearsal activates the features that its rule needs before the log does.
+            Control::OperatorResult { refusal: Some(Refusal::FeatureUnchanged), .. } => false,
+            Control::OperatorResult { refusal, .. } => refusal.is_some() && !self.is_about_feature,
             _ => false,
         };
         if is_refused {

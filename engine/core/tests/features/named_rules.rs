@@ -261,15 +261,25 @@ fn a_rehearsed_rule_gets_the_recorded_values_and_leaves_the_recorded_changes_of_
     assert_eq!([1, 2].map(|slot| state(driver, slot)), ["3 r: count=2 sent=8", "2 other: count=1 sent=1"]);
 }
 
-/// Any record about rules, whether or not it makes sense.
-fn any_command(random: &mut Random, machine: &StateMachine, step: u32) -> Command {
-    let slot = *random.pick(&SLOTS);
+/// Regression: without `corrections_0_4`, each swap converted every instrument before the next record.
+#[test]
+fn a_swap_converts_instruments_in_slices_whatever_the_corrections() {
+    let driver = &mut allowed();
+    deploy(driver, 1, "rule r state count: number = 0");
+    let number = define(driver, "rule r upgrades 1 state count: number = 0 migrate count = old.count + 1");
+    assert_eq!(driver.machine.next_deadline(), None);
+    driver.send(&[activate(SLOTS[1], number)]);
+    assert!(driver.machine.next_deadline().is_some(), "no conversion is left for later");
+    assert_eq!(state(driver, 1), "2 r: count=1");
+}
+
+/// Any record about the rule in `slot` or about the feature `flag`, whether or not it makes sense.
+fn any_command(random: &mut Random, machine: &StateMachine, step: u32, [slot, flag]: [&str; 2]) -> Command {
     let stored = |random: &mut Random| match machine.rules() {
         [] => 1,
         rules if random.below(2) == 0 => rules[rules.len() - 1].number,
         rules => random.pick(rules).number,
     };
-    let flag = *random.pick(&["rules", "rules_2", "named_rules", "corrections_0_4"]);
     let change = match random.below(40) {
         0..=9 => {
             let head = *random.pick(&["", "version 2", "rule a", "rule b", "rule c", "rule d", "rule e"]);
@@ -285,13 +295,18 @@ fn any_command(random: &mut Random, machine: &StateMachine, step: u32) -> Comman
         25..=26 => undo_of(slot),
         27 => revert(slot),
         28..=31 => activate(flag, 1),
+        32 if step > 700 && random.below(2) == 0 => return finalise(*random.pick(&[slot, flag])),
         32 => revert(flag),
         33 => set_rule_fields(slot, stored(random), [0, 1], "count=3"),
         34 => return roll_day(20_260_101 + step / 300 * 10_000 + step / 25 % 12 * 100 + step % 25),
         35..=37 => return order(step + 1, 9),
         _ => return define_instrument(3 + step % 2, [b"CCCC    ", b"DDDD    "][step as usize % 2], 1, 1),
     };
-    if random.below(5) == 0 { at_day_open(change) } else { change }
+    match random.below(10) {
+        0 | 1 => at_day_open(change),
+        2 => change.option(PartTag::FEATURE_AT, (machine.last_timestamp().0 + 2 + random.below(9)).to_le_bytes()),
+        _ => change,
+    }
 }
 
 /// `Driver::send` checks the invariants, which include the budget and that no name is in force twice.
@@ -303,11 +318,13 @@ fn no_sequence_of_records_about_rules_stops_a_node_or_spoils_its_snapshot() {
         let driver = &mut allowed();
         driver.send(&[continuous_calendar()]);
         for step in 0..800 {
-            let command = any_command(random, &driver.machine, step);
+            let features =
+                [*random.pick(&SLOTS), *random.pick(&["rules", "rules_2", "named_rules", "corrections_0_4"])];
+            let command = any_command(random, &driver.machine, step, features);
             match step {
                 600 if seed % 2 == 0 => driver.send(&[two_operators()]),
                 601.. if random.below(2) == 0 => {
-                    driver.send(&[by("anna", command), confirm(SLOTS[random.below(4) as usize])])
+                    driver.send(&[by("anna", command), confirm(features[random.below(2) as usize])])
                 }
                 _ => driver.send(&[command]),
             };

@@ -398,7 +398,7 @@ impl Script {
 fn run(driver: Driver, seed: u64, batches: u32, model: &mut Model) -> Driver {
     let mut driver = venue_of(driver);
     let mut features = vec!["rules", "rules_2", "named_rules"];
-    // Only with these are instruments converted lazily.
+    // Named rules do not need the corrections.
     features.extend(["corrections_0_3", "corrections_0_4"].into_iter().filter(|_| !seed.is_multiple_of(4)));
     driver.send(&Vec::from_iter(features.into_iter().map(|name| activate(name, 1))));
     driver.send(&[continuous_calendar()]);

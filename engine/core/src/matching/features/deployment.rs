@@ -215,7 +215,7 @@ impl StateMachine {
             if !rules.stored[to].rule.schemas()[Scope::Firm].is_empty() {
                 rules.defer(slot, Scope::Firm, conversion);
             }
-            if !self.features.corrections_0_4 {
+            if !self.features.corrections_0_4 && !self.features.named_rules {
                 // The digest of earlier releases has every instrument's new state, so none can wait.
                 let progress = &mut || out.sink.progress();
                 let states = &mut rules.slots[slot].instruments;

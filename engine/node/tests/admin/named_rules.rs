@@ -120,6 +120,38 @@ fn a_name_that_is_only_scheduled_does_not_reach_the_unnamed_rule() {
     assert!(notes.contains("order_rule is 1, as before"), "{notes}");
 }
 
+/// Regression: an old script's `feature revert order_rule` switched off the named rule that had got that feature.
+#[test]
+fn the_name_of_the_unnamed_rule_does_not_reach_a_named_one() {
+    let cluster = &mut allowed();
+    for name in ["a", "b", "c", "d"] {
+        deploy(cluster, name, "let a = 1").unwrap();
+    }
+    for command in ["revert_feature", "finalise_feature"] {
+        assert_refused(run(cluster, &json!({command: {"name": "order_rule"}})), "order_rule has the rule d");
+    }
+    assert_refused(
+        run(cluster, &json!({"revert_feature": {"name": "rules"}})),
+        "`lockstep feature revert d --default`",
+    );
+    run(cluster, &json!({"revert_feature": {"name": "d"}})).unwrap();
+}
+
+/// Regression: only the rule in force was checked. If the scheduled one took effect before the record did, the earlier
+/// version began with its initial state.
+#[test]
+fn going_back_by_number_needs_consent_while_another_version_is_scheduled() {
+    let cluster = &mut allowed();
+    deploy(cluster, "r", FIELDS).unwrap();
+    deploy(cluster, "r", &format!("upgrades 1 {FIELDS}")).unwrap();
+    let mut planned = activation("r", store(cluster, &format!("rule r upgrades 2 {FIELDS}")));
+    planned["activate_feature"]["at"] = json!("day_open");
+    run(cluster, &planned).unwrap();
+    assert_refused(run(cluster, &activation("r", 1)), "rule 3 is scheduled");
+    deploy(cluster, "r", &format!("upgrades 2 {FIELDS}")).unwrap();
+    run(cluster, &activation("r", 2)).unwrap();
+}
+
 #[test]
 fn the_leader_refuses_every_loss_of_state_without_consent() {
     let cluster = &mut allowed();

@@ -196,7 +196,7 @@ impl Explainer<'_> {
             }
             (Refusal::FeatureNeeded, _) if name == "rules_2" => {
                 "a rule of version 2 is in force, previous, scheduled or unconfirmed: see `lockstep rule show`, and first \
-                 deploy a rule of version 1 twice, or run `lockstep feature revert order_rule --default`".to_owned()
+                 deploy a rule of version 1 twice. If a named rule has replaced it, deploy that rule again".to_owned()
             }
             (Refusal::FeatureNeeded, _) if name == "named_rules" => {
                 "a named rule is in force, previous, scheduled or unconfirmed: see `lockstep rule show`, and first \
@@ -379,7 +379,7 @@ fn dependent_remedy(feature: &Feature, current: &FeatureSnapshot) -> Option<Stri
             None => format!(" --symbol {}", current.overrides(other).first()?.symbol),
         };
         let name = feature.name;
-        let other = other.name;
+        let other = current.rule_name(other).unwrap_or(other.name);
         Some(format!(
             "{other} is active, and needs {name}: first run `lockstep feature revert {other}{scope} --default`"
         ))

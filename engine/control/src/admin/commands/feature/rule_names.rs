@@ -3,13 +3,16 @@
 use super::state::pending_view;
 use crate::admin::views;
 use lockstep_api::admin::protocol::{Command, FeatureValue, Problem, ProblemCode};
-use lockstep_core::{Feature, RULE_SLOTS, RuleStatus, StateMachine};
+use lockstep_core::{Feature, RULE_SLOTS, RuleStatus, StateMachine, StoredRule};
 use lockstep_pipeline::queries::EngineQueries;
+
+/// The first slot's feature. Commands also use it as the name of the unnamed rule.
+const UNNAMED: &str = "order_rule";
 
 /// Replaces a rule's name by that of its feature. Any other name stays, and is refused later unless it is a feature's.
 pub(super) async fn resolved(queries: &EngineQueries, command: &Command) -> Result<Command, Problem> {
     let mut command = command.clone();
-    if name_in(&mut command).is_none_or(|name| Feature::of_name(name).is_some()) {
+    if name_in(&mut command).is_none_or(|name| Feature::of_name(name).is_some() && name != UNNAMED) {
         return Ok(command);
     }
     let resolve = |machine: &StateMachine, result: &mut Result<Command, Problem>| {
@@ -39,6 +42,9 @@ fn resolve(machine: &StateMachine, command: &mut Command) -> Result<(), Problem>
     let is_confirmation = matches!(command, Command::ConfirmFeature(_));
     let drops_plan = matches!(command, Command::RevertFeature(wanted) if wanted.planned);
     let Some(name) = name_in(command) else { return Ok(()) };
+    if name == UNNAMED && !is_confirmation {
+        return check_unnamed(machine);
+    }
     let versions = || machine.rules().iter().filter(|stored| stored.rule.name() == Some(name));
     if versions().next().is_none() {
         return Ok(());
@@ -64,6 +70,15 @@ fn resolve(machine: &StateMachine, command: &mut Command) -> Result<(), Problem>
         (None, None) => return Err(refused(format!("no rule {name} is in force: see `lockstep rule show`"))),
     };
     Ok(())
+}
+
+/// Fails if a named rule has the first slot, because a script for the unnamed rule must not reach another team's.
+fn check_unnamed(machine: &StateMachine) -> Result<(), Problem> {
+    let is_planned = |stored: &&StoredRule| machine.rule_status(stored.number) == (RuleStatus::Planned, Some(0));
+    let holder = machine.rule_in_force(0).or_else(|| machine.rules().iter().find(is_planned));
+    holder.and_then(|stored| stored.rule.name()).map_or(Ok(()), |name| {
+        Err(refused(format!("{UNNAMED} has the rule {name}, and no unnamed one: to change {name}, use that name")))
+    })
 }
 
 /// For `NAME=NUMBER`, finds the feature that is to get the rule with this name and number.

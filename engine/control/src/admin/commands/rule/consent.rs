@@ -25,7 +25,10 @@ pub fn check_state_is_kept(command: &Command, features: &[FeatureView], rules: &
     };
     let Some((feature, Some(to))) = swap else { return Ok(()) };
     let lost = lost_fields(feature, to, rules);
-    let Some(first) = lost.first() else { return Ok(()) };
+    let Some(first) = lost.first() else {
+        let is_activation = matches!(command, Command::ActivateFeature(_));
+        return if is_activation { check_planned_rule(feature, to, rules) } else { Ok(()) };
+    };
     let from = &feature.value;
     let remedy = match command {
         Command::ActivateFeature(_) => {
@@ -40,6 +43,25 @@ pub fn check_state_is_kept(command: &Command, features: &[FeatureView], rules: &
         "this would discard state of rule {from} for good, and lift whatever that state restricts: {}. {remedy}; the \
          rule in force is unchanged",
         lost.join(", ")
+    );
+    Err(Problem::new(ProblemCode::Refused, what))
+}
+
+/// A scheduled rule can take effect between this check and the record. The activation would then replace that rule,
+/// which has taken over the state.
+fn check_planned_rule(feature: &FeatureView, to: &str, rules: &[RuleView]) -> Result<(), Problem> {
+    let Some(planned) = &feature.planned else { return Ok(()) };
+    let has_state = !lost_fields(feature, "0", rules).is_empty();
+    let after_plan =
+        FeatureView { value: planned.value.clone(), previous: Some(feature.value.clone()), ..feature.clone() };
+    if !has_state || lost_fields(&after_plan, to, rules).is_empty() {
+        return Ok(());
+    }
+    let name = feature.rule_name.as_ref().unwrap_or(&feature.name);
+    let what = format!(
+        "rule {} is scheduled, and if it takes effect first, rule {to} will begin without the state. First run `lockstep \
+         feature revert {name} --planned`; the rule in force is unchanged",
+        planned.value
     );
     Err(Problem::new(ProblemCode::Refused, what))
 }

@@ -101,27 +101,32 @@ fn a_release_is_upgraded_to_this_build_and_back() {
     // A snapshot after the revert has nothing that the old binary cannot read.
     wait_until("the activation", || run(&new, trading.node(last), "feature activate rules=on --yes").is_ok());
     let deploy = format!("rule deploy {}", binaries.path("rule"));
-    std::fs::write(binaries.path("rule"), "state count: number = 0 next count = count + 1").expect("write");
+    let source = "version 2 state count: number = 0 next count = count + 1 state kept: number = 0 per firm";
+    std::fs::write(binaries.path("rule"), source).expect("write");
     let deploy_named = format!("rule deploy {}", binaries.path("named"));
     std::fs::write(binaries.path("named"), "rule named state sent: number = 0 per firm").expect("write");
     for command in [
+        "feature activate rules_2=on --yes",
         deploy.as_str(),
         "feature activate named_rules=on --yes",
         deploy_named.as_str(),
         "rule set 2 sent=1 --firm 1",
+        "rule set 1 kept=4711.5 --firm 1",
         "feature revert named --yes --discard-state",
         "feature revert named_rules --yes",
-        "feature revert order_rule --yes --discard-state",
-        "feature revert rules --yes",
     ] {
         run(&new, trading.node(last), command).expect(command);
     }
     wait_until("every node has applied the revert", || {
-        let shown = |at| output(&new, &trading.node(at).config(), "rule show").unwrap_or_default();
-        (0..NODES).all(|at| shown(at).contains("no rule is stored"))
+        let is_deleted = |why: String| why.contains("no rule named is stored");
+        (0..NODES).all(|at| run(&new, trading.node(at), "rule show named").is_err_and(is_deleted))
     });
     let nodes = trading.order();
     roll(&mut trading, &nodes, &old);
+    for at in nodes {
+        let shown = output(&old, &trading.node(at).config(), "rule show").expect("the unnamed rule");
+        assert!(shown.contains("4711.5"), "{shown}");
+    }
     trading.verify();
 }
 

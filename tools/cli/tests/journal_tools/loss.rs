@@ -1,6 +1,9 @@
 //! `cluster loss` lists the records that only a node's `.cut` files or its backup have.
 
-use crate::common::{USERS, activate, command, define_broker, define_firm, enter, login, risk_bounds, small_venue};
+use crate::common::{
+    USERS, activate, command, continuous_calendar, define_broker, define_firm, enter, login, operator, risk_bounds,
+    roll_day, small_venue,
+};
 use crate::support::fixture::{BatchLocation, ClosedJournal, back_up, copy, killed, patch, run_tool};
 use crate::support::trades::{break_trade, journal};
 use lockstep_journal::BATCH_HEADER_LENGTH;
@@ -8,6 +11,7 @@ use lockstep_journal::directory::{HardState, HardStateFile};
 use lockstep_journal::segment::segment_name;
 use lockstep_journal::storage::DirectStorage;
 use lockstep_record::PartTag;
+use lockstep_record::command::StartTimeline;
 use serde_json::Value;
 use std::fs;
 
@@ -97,6 +101,31 @@ fn a_command_that_was_not_replayed_has_an_unknown_outcome() {
     let is_marked = |kind| text.lines().find(|line| line.contains(kind)).map(|it| it.ends_with("[outcome unknown]"));
     assert_eq!([is_marked("enter order"), is_marked("break trade")], [Some(false), Some(true)], "{text}");
     assert!(text.contains("MAY HAVE BEEN REFUSED"), "{text}");
+}
+
+/// Regression: a batch without records has the sequence of the next record, so its expiries were listed as lost.
+#[test]
+fn the_messages_of_a_batch_that_both_journals_have_are_not_lost() {
+    let promoted = journal(&[
+        small_venue(),
+        vec![activate("corrections_0_3", 1), activate("corrections_0_4", 1), continuous_calendar()],
+        vec![command(1, 1, enter(1, b'B', 10, 100_000))],
+        vec![roll_day(20_250_102)],
+        vec![],
+        vec![operator(StartTimeline { first_reference: 1 << 50, first_match: 1 << 50, timeline: 7, _reserved: 0 })],
+    ]);
+    let old = copy(&promoted);
+    let last = *old.batches().last().unwrap();
+    remove(&old, &[last]);
+    let index = last.header.index - 1;
+    let shortened =
+        |state| HardState { commit_index: index, stopped_index: index, acknowledged: Default::default(), ..state };
+    HardStateFile::update(&DirectStorage::open(&old.journal()).unwrap(), &old.meta(), shortened).unwrap();
+    let (lost, total) = loss(&old, &["{dir}", "--new", promoted.directory.path().to_str().unwrap()]);
+    assert_eq!(lost, [Value::Null; 0]);
+    // Without the other journal, the batch may be lost.
+    let (lost, _) = loss(&old, &["{dir}", "--after", &total["after"].to_string()]);
+    assert_eq!(lost.len(), 1, "{lost:?}");
 }
 
 /// Regression: the lost fills of all customers were listed under their broker, and each customer got an all-clear.

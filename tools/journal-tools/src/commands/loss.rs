@@ -82,12 +82,14 @@ pub fn run(arguments: &LossArguments, json: bool, out: &mut impl Write) -> Resul
         );
         return Err(Failure::new(ExitCode::CheckFailed, message));
     }
-    let after = match (&arguments.new, arguments.after) {
-        (Some(new), _) => last_common_record(&old, &journal_dir::open_with_archive(new, None, &archive)?)?,
-        (None, after) => after.unwrap_or(0),
+    let Common { after, index } = match (&arguments.new, arguments.after) {
+        (Some(new), _) => last_common_batch(&old, &journal_dir::open_with_archive(new, None, &archive)?)?,
+        (None, after) => Common { after: after.unwrap_or(0), index: 0 },
     };
     let lost = Lost {
         after,
+        common_index: index,
+        is_common: true,
         json,
         out: &mut *out,
         firm,
@@ -203,8 +205,16 @@ fn print_totals(
     Ok(())
 }
 
-/// Returns the last common record of two logs, before they diverge or one of them ends.
-fn last_common_record(old: &OpenedJournal, new: &OpenedJournal) -> Result<u64, Failure> {
+/// The end of what two logs have in common.
+struct Common {
+    /// The sequence of the last record.
+    after: u64,
+    /// The index of the last batch; 0 if it is not known. Batches without records can follow the last record.
+    index: u64,
+}
+
+/// Returns the last common batch of two logs, before they diverge or one of them ends.
+fn last_common_batch(old: &OpenedJournal, new: &OpenedJournal) -> Result<Common, Failure> {
     if old.meta.cluster_id != new.meta.cluster_id {
         let message = "the two journals belong to different clusters";
         return Err(Failure::new(ExitCode::CheckFailed, message));
@@ -224,7 +234,7 @@ fn last_common_record(old: &OpenedJournal, new: &OpenedJournal) -> Result<u64, F
     let mut timeline_id = None;
     let mut term = None;
     loop {
-        let common = left.tail().next_sequence - 1;
+        let (common, index) = (left.tail().next_sequence - 1, left.tail().index);
         let a = left.next_batch()?;
         let b = right.next_batch()?;
         let a = a.map(Compared::of);
@@ -257,7 +267,7 @@ fn last_common_record(old: &OpenedJournal, new: &OpenedJournal) -> Result<u64, F
                      be incomplete. Use the journal of the old site's last leader"
                 ));
             }
-            return Ok(common);
+            return Ok(Common { after: common, index });
         }
         let message = match begins(a, &mut left)? {
             true => "the first directory contains the promoted node's journal: swap the two directories",
@@ -305,6 +315,9 @@ struct Counts {
 /// Lists the messages and commands after the point of divergence.
 struct Lost<'a, W> {
     after: u64,
+    /// The last batch that the new log is known to have, and whether it has the current batch.
+    common_index: u64,
+    is_common: bool,
     json: bool,
     out: &'a mut W,
     /// The only firm whose messages are listed.
@@ -414,7 +427,7 @@ impl<W: Write> EventSink for Lost<'_, W> {
 
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
         let touched = self.tracker.event(to, &event);
-        if self.now.0 <= self.after {
+        if self.is_common || self.now.0 <= self.after {
             return;
         }
         let (firm, user) = self.names.participant(to.session.0);
@@ -470,6 +483,7 @@ impl<W: Write> LogSink for Lost<'_, W> {
         // Timer events precede the batch's first record.
         self.now = (header.first_sequence, header.timestamp);
         self.is_committed = header.index <= self.committed_index;
+        self.is_common = header.index <= self.common_index;
     }
 
     fn batch_applied(&mut self, _: &StateMachine) -> Result<(), Failure> {

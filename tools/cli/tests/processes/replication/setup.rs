@@ -369,10 +369,13 @@ fn a_funded_pair_moves_to_another_partition() {
     assert!(order(1, "ALFA01", "buy 1 ETH-BTC 0.031").contains("executed"));
 
     let mut page = machines.page("Move an instrument to another cluster");
+    succeed(&mut page.next_in("the old cluster", &old));
+    fs::copy(old.join("moved.toml"), new.join("moved.toml")).expect("the entry");
+    let planned = succeed(&mut page.next_in("the new cluster", &new));
+    assert!(planned.contains("instrument ETH-BTC (id 101)"), "{planned}");
     let shown = succeed(&mut page.next_in("the old cluster", &old));
     assert!(shown.contains("0.031"), "{shown}");
     assert!(order(1, "ALFA01", "buy 1 ETH-BTC 0.031").contains("rejected"));
-    fs::copy(old.join("moved.toml"), new.join("moved.toml")).expect("the entry");
     succeed(&mut page.next_in("the new cluster", &new));
     assert!(order(2, "ALFA01", "buy 1 ETH-BTC 0.031").contains("rejected"));
     // The withdrawal succeeds only because the resting order is cancelled.
@@ -389,7 +392,8 @@ fn a_funded_pair_moves_to_another_partition() {
     let balances = order(2, "ALFA01", "balances");
     assert!(balances.contains("ETH: total 4,"), "{balances}");
     let entry = fs::read_to_string(old.join("moved.toml")).expect("the entry");
-    let export = machines.output(NODES[1], "lockstep admin export");
+    // The guide removes that key from the entry.
+    let export = machines.output(NODES[1], "lockstep admin export").replace("initial_reference_price = \"none\"\n", "");
     assert!(entry.contains("taker_fee") && export.contains(entry.trim()), "{entry}\n{export}");
 }
 

@@ -70,7 +70,7 @@ fn only_an_upgrade_gives_the_unnamed_rule_a_name_and_its_revert_takes_it_away() 
     assert_eq!(result(driver, activate("order_rule", fresh)), Some(Refusal::RuleName));
     deploy(driver, 0, &format!("rule band upgrades 1 {COUNTS}"));
     assert_eq!(state(driver, 0), "3 band: count=1 sent=1");
-    for source in ["version 2", "version 2 upgrades 3", "rule other upgrades 3"] {
+    for source in ["version 2", "rule other upgrades 3"] {
         let number = define(driver, &format!("{source} {COUNTS}"));
         assert_eq!(result(driver, activate("order_rule", number)), Some(Refusal::RuleName), "{source}");
     }
@@ -82,6 +82,22 @@ fn only_an_upgrade_gives_the_unnamed_rule_a_name_and_its_revert_takes_it_away() 
     assert_eq!(state(driver, 0), "1 order_rule: count=1 sent=1");
     apply(driver, activate("order_rule_2", fresh));
     assert_eq!(result(driver, activate("order_rule", 3)), Some(Refusal::RuleName));
+}
+
+/// Regression: once the unnamed version was evicted, a return to a release without named rules cost the rule its state.
+#[test]
+fn an_upgrade_takes_the_name_away_and_keeps_the_state() {
+    let driver = &mut allowed();
+    deploy(driver, 0, &format!("rule band {COUNTS}"));
+    deploy(driver, 1, &format!("rule other {COUNTS}"));
+    driver.send(&[order(1, 1)]);
+    let unnamed = define(driver, &format!("version 2 upgrades 2 {COUNTS}"));
+    assert_eq!(result(driver, activate("order_rule_2", unnamed)), Some(Refusal::RuleName));
+    apply(driver, revert("order_rule_2"));
+    deploy(driver, 0, &format!("version 2 upgrades 1 {COUNTS}"));
+    deploy(driver, 0, &format!("version 2 upgrades 4 {COUNTS}"));
+    apply(driver, revert("named_rules"));
+    assert_eq!(state(driver, 0), "5 order_rule: count=1 sent=1");
 }
 
 /// Collects what a trace and the metrics get.

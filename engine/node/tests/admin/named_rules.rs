@@ -81,10 +81,12 @@ fn a_refusal_names_the_rule_the_limit_and_the_remedy() {
     deploy(cluster, "d", "let a = 1").unwrap();
     assert_refused(deploy(cluster, "e", "let a = 1"), "four rules are in force");
     let unnamed = store(cluster, "let a = 1");
+    let upgrade = store(cluster, &format!("rule a upgrades 1 {FIELDS}"));
     for (command, expected) in [
         (json!(define("rule funds let a = 1")), "cannot be called `funds`"),
         (activation("order_rule", unnamed), "has the rule d, which an unnamed rule cannot replace"),
         (activation("a", 2), "its stored versions are 1"),
+        (activation("order_rule_3", upgrade), "order_rule_3 is 2, and cannot become 8"),
         (activation("f", 2), "no feature \"f\""),
         (json!({"revert_feature": {"name": "e"}}), "no rule e is in force"),
         (json!({"revert_feature": {"name": "named_rules"}}), "a named rule is in force"),
@@ -101,7 +103,7 @@ fn a_refusal_names_the_rule_the_limit_and_the_remedy() {
         assert_refused(run(cluster, &command), expected);
     }
     let long = format!("{}7.50", "0".repeat(9_000));
-    assert_eq!(run(cluster, &set(1, SYMBOL, "count", &long)).unwrap(), r#"["count is 7.5 for AAAA; it was 0"]"#);
+    assert_eq!(run(cluster, &set(1, SYMBOL, "count", &long)).unwrap(), r#"["count of a is 7.5 for AAAA; it was 0"]"#);
 }
 
 /// Regression: the new name stood for the feature `order_rule`, so its revert switched off the rule in force.
@@ -118,6 +120,23 @@ fn a_name_that_is_only_scheduled_does_not_reach_the_unnamed_rule() {
     }
     let notes = run(cluster, &json!({"revert_feature": {"name": "band", "planned": true}})).unwrap();
     assert!(notes.contains("order_rule is 1, as before"), "{notes}");
+    run(cluster, &activation("band", 2)).unwrap();
+    let notes = run(cluster, &json!({"revert_feature": {"name": "band"}})).unwrap();
+    assert!(notes.contains("order_rule is 1; it was 2"), "{notes}");
+}
+
+/// Regression: the reply promised a revert, although the earlier version rejects the same orders with that state.
+#[test]
+fn a_guarded_upgrade_says_which_mistakes_its_guard_cannot_see() {
+    let cluster = &mut allowed();
+    let mut notes = |source: &str| {
+        let mut guarded = activation("r", store(cluster, &format!("rule r {source}")));
+        guarded["activate_feature"]["guards"] =
+            json!([{"counts": "rejects", "threshold": 9, "window_ns": 1_000_000_000}]);
+        run(cluster, &guarded).unwrap()
+    };
+    assert!(!notes(FIELDS).contains("does not notice"));
+    assert!(notes(&format!("upgrades 1 {FIELDS}")).contains("does not notice a mistake in `next`"));
 }
 
 /// Regression: an old script's `feature revert order_rule` switched off the named rule that had got that feature.

@@ -169,7 +169,7 @@ fn upgrade_demo_replaces_every_binary_on_the_same_connections() {
         "reverted by its guard: 1000",
         "size.rule is stored as rule 1",
         "credit.rule is stored as rule 2",
-        "limit is 25000000 for firm",
+        "limit of credit is 25000000 for firm",
         "symbol volume BTC-USD",
         "error: expected a number, found a bool --> mistake.rule:2:33",
         "liquid.rule is stored as rule 3",

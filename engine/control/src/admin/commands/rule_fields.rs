@@ -27,6 +27,8 @@ struct Owner {
 struct Target {
     slot: usize,
     rule: Rule,
+    /// The rule's name, or `order_rule`.
+    label: String,
     scope: Scope,
     state: State,
     /// As in `firm ALFA`.
@@ -57,7 +59,8 @@ impl CommandContext {
         let mut result = CommandResult::from(self.apply(&[record(&body, PartTag::RULE_FIELDS, &text)], identity).await);
         self.explain_request(&Command::SetRuleFields(set.clone()), &before, &mut result).await;
         if result.count(RecordOutcome::Applied) != 0 && !result.pending {
-            let note = |[name, old, new]: &[String; 3]| format!("{name} is {new} for {}; it was {old}", target.owner);
+            let Target { label, owner, .. } = &target;
+            let note = |[name, old, new]: &[String; 3]| format!("{name} of {label} is {new} for {owner}; it was {old}");
             result.notes.extend(changes.iter().map(note));
         }
         Ok(result)
@@ -94,8 +97,15 @@ impl Target {
             let state = machine.firm_rule_state(slot, owner.firm).map(|(_, state)| state);
             (Scope::Firm, state, format!("firm {}", views::text(&firm.code)))
         };
-        let rule = machine.rule_in_force(slot).expect("the slot has the rule").rule.clone();
-        Ok(Self { slot, rule, scope, state: state.unwrap_or_default(), owner })
+        let stored = machine.rule_in_force(slot).expect("the slot has the rule");
+        Ok(Self {
+            slot,
+            rule: stored.rule.clone(),
+            label: stored.label().to_owned(),
+            scope,
+            state: state.unwrap_or_default(),
+            owner,
+        })
     }
 
     /// The name, the present value and the new value of each field.

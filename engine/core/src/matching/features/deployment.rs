@@ -155,10 +155,9 @@ impl StateMachine {
             return Err(Refusal::RuleUpgrade);
         }
         let holder = in_force.or_else(|| rules.find(used.planned?));
-        // An upgrade can give the unnamed rule a name, and a revert takes it away again. No other swap changes a name.
+        // An upgrade, or the way back from it, can add or remove a name. No other swap changes one.
         let keeps_name = holder.is_none_or(|holder| match (holder.name(), rule.name()) {
-            (None, Some(_)) => is_back || rule.upgrades().is_some(),
-            (Some(_), None) => is_back,
+            (None, Some(_)) | (Some(_), None) => is_back || rule.upgrades().is_some(),
             (old, new) => old == new,
         });
         let own_slot = rule.name().map_or(Some(0), |name| self.rule_slot_of(name));

@@ -185,7 +185,10 @@ fn the_guides_to_several_rules_and_their_fields_work_as_written() {
     stop_cleanly(venue);
     assert_contains(&exits(0, "lockstep journal trace data T1:2", path), &["rule=credit rule_number=2"]);
     let history = exits(0, "lockstep feature history data", path);
-    assert_contains(&history, &["(throttle) reverted: 4 -> 1", "rule set 2 limit=250000 bought=0 --firm DEMO by"]);
+    assert_contains(
+        &history,
+        &["(throttle) reverted: 4 -> 1", "(credit): rule set 2 limit=250000 bought=0 --firm DEMO by"],
+    );
     let export =
         "lockstep journal export data --format csv --out out >/dev/null && cat out/rejects.csv out/operator.csv";
     assert_contains(&exits(0, export, path), &[",credit,2", "set_rule_fields", "limit=250000 bought=0"]);

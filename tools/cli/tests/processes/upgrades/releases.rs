@@ -118,7 +118,7 @@ fn a_release_is_upgraded_to_this_build_and_back() {
         run(&new, trading.node(last), command).expect(command);
     }
     wait_until("every node has applied the revert", || {
-        let is_deleted = |why: String| why.contains("no rule named is stored");
+        let is_deleted = |why: String| why.contains(r#"no rule "named" is stored"#);
         (0..NODES).all(|at| run(&new, trading.node(at), "rule show named").is_err_and(is_deleted))
     });
     let nodes = trading.order();

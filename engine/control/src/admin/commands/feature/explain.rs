@@ -171,11 +171,14 @@ impl Explainer<'_> {
                 format!("{name} needs {needed}: activate that first, then define a rule")
             }
             (Refusal::RuleUnknown | Refusal::RuleUpgrade, Command::ActivateFeature(wanted)) => {
+                let name = if current.rule_name(feature) == Some(name) { name } else { feature.name };
                 format!("{name} is {}, and cannot become {}: {general}", current.value(feature, None), wanted.value)
             }
             (Refusal::RuleName, Command::ActivateFeature(wanted)) => match current.rule_name(feature) {
                 Some(held) if name == feature.name => format!(
-                    "{name} has the rule {held}, which an unnamed rule cannot replace: begin the file with `rule NAME`"
+                    "{name} has the rule {held}, which an unnamed rule cannot replace: begin the file with `rule NAME`. To \
+                     take that rule's name away instead, add `upgrades {}`",
+                    current.value(feature, None)
                 ),
                 _ if name == feature.name => format!("{name} can only have a named rule: use order_rule"),
                 None if feature.rule_slot() == Some(0) && current.features.order_rules[0] != 0 => format!(
@@ -196,12 +199,13 @@ impl Explainer<'_> {
             }
             (Refusal::FeatureNeeded, _) if name == "rules_2" => {
                 "a rule of version 2 is in force, previous, scheduled or unconfirmed: see `lockstep rule show`, and first \
-                 deploy a rule of version 1 twice. If a named rule has replaced it, deploy that rule again".to_owned()
+                 deploy a rule of version 1 twice, or run `lockstep feature revert order_rule --default`. If a named rule \
+                 has replaced it, deploy that rule again".to_owned()
             }
             (Refusal::FeatureNeeded, _) if name == "named_rules" => {
                 "a named rule is in force, previous, scheduled or unconfirmed: see `lockstep rule show`, and first \
                  switch each one off with `lockstep feature revert NAME --default`. To clear a previous one, deploy the \
-                 unnamed rule again".to_owned()
+                 unnamed rule again. One rule can keep its state (docs/how-to/several-rules.md#go-back-to-one-rule)".to_owned()
             }
             (Refusal::FeatureNeeded, _) => dependent_remedy(feature, current).unwrap_or_else(|| general.to_owned()),
             (Refusal::FeatureScope, _) if symbol.is_some() && !feature.per_instrument => {
@@ -242,7 +246,9 @@ impl Explainer<'_> {
             return vec![format!("confirmed: {}", set.text())];
         }
         let scope = symbol.map_or_else(String::new, |symbol| format!(" for {symbol}"));
-        let name = format!("{}{scope}", before.name_in(command).unwrap_or(feature.name));
+        // The revert of the upgrade that has named a rule puts the unnamed one in force.
+        let is_unnamed = after.rule_name(feature).is_none() && after.features.value(feature) != 0;
+        let name = format!("{}{scope}", before.name_in(command).filter(|_| !is_unnamed).unwrap_or(feature.name));
         let [old, new] = [before, after].map(|current| current.value(feature, symbol));
         let was = before.state(feature);
         let is = after.state(feature);
@@ -270,7 +276,8 @@ impl Explainer<'_> {
                 Some(planned) if was.planned != is.planned => planned.value.unwrap_or(0) as u32,
                 _ => after.features.order_rules[slot],
             };
-            lines.extend(lost_rule_state(before, slot, to));
+            let verb = if to == after.features.order_rules[slot] { "is" } else { "will be" };
+            lines.extend(lost_rule_state(before, slot, to, verb));
         }
         let own = after.overrides(feature);
         if symbol.is_none() && !own.is_empty() {
@@ -328,7 +335,17 @@ impl Explainer<'_> {
             });
         }
         if !matches!(command, Command::RevertFeature(_)) {
-            lines.extend(revert_note(feature, is));
+            let revert = revert_note(feature, is);
+            let number = is.planned.and_then(|planned| planned.value).unwrap_or(after.features.value(feature));
+            let rule = feature.rule_slot().and_then(|_| after.rule(number as u32));
+            let upgraded = rule.and_then(|rule| rule.upgrades.filter(|_| rule.has_state && revert.is_some()));
+            lines.extend(revert);
+            lines.extend(upgraded.map(|old| {
+                format!(
+                    "a guard counts only orders that rule {old} would accept with the same state, so it does not notice \
+                     a mistake in `next`, `on trade`, `on day` or `migrate`; `lockstep feature rehearse` shows those"
+                )
+            }));
         }
         lines
     }
@@ -353,7 +370,9 @@ pub(super) fn pending_outcome(pending: &PendingChange, before: &FeatureSnapshot)
         && pending.action != PendingAction::SetRuleFields
         && let Some(slot) = Feature::of_name(&wanted.name).and_then(Feature::rule_slot)
     {
-        lines.extend(wanted.value.parse::<u32>().into_iter().flat_map(|to| lost_rule_state(before, slot, to)));
+        lines.extend(
+            wanted.value.parse::<u32>().into_iter().flat_map(|to| lost_rule_state(before, slot, to, "will be")),
+        );
     }
     lines
 }
@@ -398,27 +417,28 @@ fn over_budget(feature: &Feature, number: &str, current: &FeatureSnapshot) -> Op
     ))
 }
 
-/// Describes the state that is lost when rule `to` replaces the rule in a slot. 0 is no rule.
-fn lost_rule_state(current: &FeatureSnapshot, slot: usize, to: u32) -> Vec<String> {
+/// Describes the state that is lost when rule `to` replaces the rule in a slot. 0 is no rule. `verb` is `is`, or
+/// `will be` for a change that has not taken effect.
+fn lost_rule_state(current: &FeatureSnapshot, slot: usize, to: u32, verb: &str) -> Vec<String> {
     let from = current.features.order_rules[slot];
     let upgrades = |new, old| current.rule(new).is_some_and(|rule| rule.upgrades == Some(old));
     let has_state = |number| current.rule(number).is_some_and(|rule| rule.has_state);
     let mut lines = Vec::new();
     let has_firm_state = |number| current.rule(number).is_some_and(|rule| rule.has_firm_state);
     if upgrades(from, to) && has_firm_state(from) && !has_firm_state(to) {
-        lines.push(format!("the firms' state of rule {from} is discarded, because rule {to} has none"));
+        lines.push(format!("the firms' state of rule {from} {verb} discarded, because rule {to} has none"));
     }
     if from == to || upgrades(from, to) || upgrades(to, from) {
         return lines;
     }
     if to < from && has_state(to) {
         lines.push(format!(
-            "the state of rule {to} is reset to its initial values, because rule {from} has no `upgrades {to}`"
+            "the state of rule {to} {verb} reset to its initial values, because rule {from} has no `upgrades {to}`"
         ));
     }
     if has_state(from) {
         let why = if to > from { format!(", because rule {to} has no `upgrades {from}`") } else { String::new() };
-        lines.push(format!("the state of rule {from} is discarded{why}; no revert or guard restores it"));
+        lines.push(format!("the state of rule {from} {verb} discarded{why}; no revert or guard restores it"));
     }
     lines
 }

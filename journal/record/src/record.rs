@@ -312,6 +312,8 @@ impl PartTag {
     pub const RULE_SOURCE: Self = Self(410);
     /// ASCII text in a `SetRuleFields`: one or more `FIELD=LITERAL`, separated by spaces. It has the same policy.
     pub const RULE_FIELDS: Self = Self(411);
+    /// ASCII text in a `SetRuleFields`: the rule's name, for readers of the log. The state machine ignores it.
+    pub const RULE_NAME: Self = Self(412);
 
     /// In an instrument's definition: see [`crate::Funding`]. Requires the feature `funds`. Its policy must be
     /// [`Policy::Reject`], so that a binary without the feature does not halt.

@@ -63,8 +63,9 @@ fn deploy(cluster: &mut Cluster, name: &str, body: &str) -> Result<String, Strin
     run(cluster, &activation(name, number))
 }
 
-fn set(rule: u64, owner: (&str, &str), name: &str, value: &str) -> Value {
-    json!({"set_rule_fields": {"rule": rule, owner.0: owner.1, "values": [{"name": name, "value": value}]}})
+fn set(rule: (&str, u64), owner: (&str, &str), name: &str, value: &str) -> Value {
+    let values = json!([{"name": name, "value": value}]);
+    json!({"set_rule_fields": {"name": rule.0, "rule": rule.1, owner.0: owner.1, "values": values}})
 }
 
 const FIRM: (&str, &str) = ("firm", "ACME");
@@ -90,20 +91,25 @@ fn a_refusal_names_the_rule_the_limit_and_the_remedy() {
         (activation("f", 2), "no feature \"f\""),
         (json!({"revert_feature": {"name": "e"}}), "no rule e is in force"),
         (json!({"revert_feature": {"name": "named_rules"}}), "a named rule is in force"),
-        (set(1, FIRM, "count", "1"), "use --symbol"),
-        (set(1, SYMBOL, "blocked", "true"), "use --firm"),
-        (set(1, FIRM, "locked", "true"), "those of a firm are blocked"),
-        (set(2, FIRM, "blocked", "true"), "no fields for a firm"),
-        (set(1, FIRM, "blocked", "1"), "`blocked=1`: the value must be `true` or `false`"),
-        (set(1, SYMBOL, "count", "1e9"), "invalid number"),
-        (set(1, SYMBOL, "count", "1 count=2"), "one value for each field"),
-        (set(1, ("firm", "NONE"), "blocked", "true"), "no firm NONE"),
-        (set(4, FIRM, "blocked", "true"), "rule 4 is not in force, because d is now rule 5"),
+        (set(("a", 1), FIRM, "count", "1"), "use --symbol"),
+        (set(("a", 1), SYMBOL, "blocked", "true"), "use --firm"),
+        (set(("a", 1), FIRM, "locked", "true"), "those of a firm are blocked"),
+        (set(("b", 2), FIRM, "blocked", "true"), "no fields for a firm"),
+        (set(("a", 1), FIRM, "blocked", "1"), "`blocked=1`: the value must be `true` or `false`"),
+        (set(("a", 1), SYMBOL, "count", "1e9"), "invalid number"),
+        (set(("a", 1), SYMBOL, "count", "1 count=2"), "one value for each field"),
+        (set(("a", 1), ("firm", "NONE"), "blocked", "true"), "no firm NONE"),
+        // Regression: a number that was mistyped or used again reached another team's rule with the same field.
+        (set(("b", 1), FIRM, "blocked", "true"), "rule 1 is a, not b"),
+        (set(("d", 4), FIRM, "blocked", "true"), "rule 4 is not in force, because d is now rule 5"),
     ] {
         assert_refused(run(cluster, &command), expected);
     }
     let long = format!("{}7.50", "0".repeat(9_000));
-    assert_eq!(run(cluster, &set(1, SYMBOL, "count", &long)).unwrap(), r#"["count of a is 7.5 for AAAA; it was 0"]"#);
+    assert_eq!(
+        run(cluster, &set(("a", 1), SYMBOL, "count", &long)).unwrap(),
+        r#"["count of a is 7.5 for AAAA; it was 0"]"#
+    );
 }
 
 /// Regression: the new name stood for the feature `order_rule`, so its revert switched off the rule in force.
@@ -204,10 +210,13 @@ fn a_second_operator_confirms_by_name_and_never_what_the_first_did_not_mean() {
     let confirm =
         |cluster: &mut Cluster, name: &str| run_as(cluster, "ben", &json!({"confirm_feature": {"name": name}}));
 
-    assert!(run(cluster, &set(1, FIRM, "blocked", "true")).unwrap().contains("`lockstep feature confirm a`"));
-    assert_refused(run_as(cluster, "ben", &set(1, FIRM, "blocked", "false")), "blocked=true of rule 1 for firm ACME");
+    assert!(run(cluster, &set(("a", 1), FIRM, "blocked", "true")).unwrap().contains("`lockstep feature confirm a`"));
+    assert_refused(
+        run_as(cluster, "ben", &set(("a", 1), FIRM, "blocked", "false")),
+        "blocked=true of rule 1 (a) for firm ACME",
+    );
     assert_refused(confirm(cluster, "b"), "no change of b awaits confirmation");
-    assert!(confirm(cluster, "a").unwrap().contains("blocked=true of rule 1 for firm ACME"));
+    assert!(confirm(cluster, "a").unwrap().contains("blocked=true of rule 1 (a) for firm ACME"));
 
     // The rule in force has no state yet, so the request needs no consent.
     let request = run(cluster, &json!({"revert_feature": {"name": "b", "default": true, "at": "day_open"}}));
@@ -262,7 +271,7 @@ fn random_commands_agree_with_a_model_across_failovers_and_snapshots() {
             }
             (7..=9, Some(old)) => {
                 let is_blocked = random.below(5) == 0;
-                run(cluster, &set(old.number, FIRM, "blocked", &is_blocked.to_string())).unwrap();
+                run(cluster, &set((name, old.number), FIRM, "blocked", &is_blocked.to_string())).unwrap();
                 model.insert(name, Modelled { is_blocked, ..old });
                 "set"
             }

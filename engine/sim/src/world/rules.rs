@@ -211,6 +211,7 @@ fn set_field(in_force: &StoredRule, random: &mut Random) -> Command {
     let [of_instruments, of_firms] = in_force.rule.schemas().0.each_ref().map(|it| it.fields().next());
     let (name, _) = of_firms.or(of_instruments).expect("every rule has state");
     Command::SetRuleFields(SetRuleFields {
+        name: in_force.label().to_owned(),
         rule: in_force.number,
         firm: of_firms.map(|_| 1.into()),
         symbol: of_firms.is_none().then(|| crate::venue::SYMBOLS[0].to_owned()),

@@ -127,7 +127,7 @@ pub mod admin_request {
             r#"{"deposit":{"firm":1,"amount":"25000.50","asset":"USD","id":"900"}}"#,
             r#"{"withdraw":{"firm":"fee-account","amount":"0.25","asset":"USD","id":901}}"#,
             r#"{"cancel_transfer":{"firm":"ALFA","id":"2"}}"#,
-            r#"{"set_rule_fields":{"rule":2,"firm":"ALFA","values":[{"name":"limit","value":"2.5"}]}}"#,
+            r#"{"set_rule_fields":{"name":"credit","rule":2,"firm":"ALFA","values":[{"name":"limit","value":"2.5"}]}}"#,
             r#"{"book_difference":{"firm":"ALFA","amount":"-5","asset":"USD","id":"2"}}"#,
             r#"{"define_session":{"id":3,"broker":true}}"#,
             r#"{"define_session":{"id":3,"password_argon2id":"$argon2id$v=19$m=64,t=1,p=1,keyid=TEthYmNkZWY$c29tZXNhbHQ$aGFzaGhhc2hoYXNo"}}"#,

@@ -63,7 +63,9 @@ enum Subcommands {
 #[derive(Args)]
 #[command(group(ArgGroup::new("owner").required(true)))]
 struct Assignment {
-    /// The number of the rule in force, from `rule show`. Each version has its own, so the values cannot reach another
+    /// The rule's name, or `order_rule` if it has none
+    name: String,
+    /// The number of its version in force, from `rule show`. Each version has its own, so the values cannot reach another
     #[arg(value_name = "NUMBER", value_parser = parse_rule_number)]
     rule: u32,
     /// The fields and their new values, which take effect together
@@ -78,7 +80,8 @@ struct Assignment {
 }
 
 fn parse_rule_number(text: &str) -> Result<u32, &'static str> {
-    text.parse().map_err(|_| "give the rule's number, which `lockstep rule show` lists; a name could mean any version")
+    text.parse()
+        .map_err(|_| "give the rule's number, which `lockstep rule show` lists; the name alone could mean any version")
 }
 
 fn parse_assignment(text: &str) -> Result<RuleValue, &'static str> {
@@ -107,8 +110,14 @@ pub fn rule(arguments: &RuleArguments) -> Result<(), Fatal> {
             print_checked(options, file, &rule, &warn_of_unknown_names(&rule, &mut source))
         }
         Subcommands::Deploy(deployment) => deploy(options, deployment, &mut source),
-        Subcommands::Set(Assignment { rule, values, firm, symbol }) => {
-            let set = SetRuleFields { rule: *rule, firm: firm.clone(), symbol: symbol.clone(), values: values.clone() };
+        Subcommands::Set(Assignment { name, rule, values, firm, symbol }) => {
+            let set = SetRuleFields {
+                name: name.clone(),
+                rule: *rule,
+                firm: firm.clone(),
+                symbol: symbol.clone(),
+                values: values.clone(),
+            };
             change(options, Command::SetRuleFields(set), source.node()?)
         }
         Subcommands::Show { rule } => show(options, rule.as_ref(), &mut source),

@@ -180,7 +180,7 @@ fn deploy_rules(operator: &mut Operator) -> Result<(), DemoError> {
     operator.run_on_leader("feature activate named_rules=on")?;
     deploy(operator, "size.rule", FIRST_RULE)?;
     deploy(operator, "credit.rule", SECOND_RULE)?;
-    operator.run_on_leader(&format!("rule set 2 limit={RAISED_LIMIT} --firm 1"))?;
+    operator.run_on_leader(&format!("rule set credit 2 limit={RAISED_LIMIT} --firm 1"))?;
     let wanted = operator.responses.len() + 500;
     operator.trade_until("orders under the rules", |operator| operator.responses.len() >= wanted)?;
     operator.run_on_leader("rule show")

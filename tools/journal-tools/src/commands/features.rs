@@ -56,8 +56,6 @@ struct History {
     plans: BTreeMap<u32, (u64, Origin)>,
     symbols: BTreeMap<InstrumentId, String>,
     names: Names,
-    /// By number, the names of the order rules that have been in force.
-    rule_names: BTreeMap<u32, Option<String>>,
     /// The row for the fields of a rule that the current record sets, unless it is refused.
     assignment: Option<Request>,
     /// Rows before this index have their symbols resolved.
@@ -209,12 +207,10 @@ impl LogSink for History {
 
 impl History {
     fn assignment_in(&self, record: &Record<'_>) -> Option<Request> {
-        let body = record.body::<SetRuleFields>()?;
         Some(Request {
             sequence: self.sequence,
             timestamp: self.timestamp,
-            feature: Feature::of_number(body.feature.to_native()),
-            rule_name: self.rule_names.get(&body.rule.to_native()).cloned().flatten(),
+            feature: Feature::of_number(record.body::<SetRuleFields>()?.feature.to_native()),
             event: self.names.command(record, None, &[]),
             operator: self.origin.operator.clone(),
         })
@@ -222,9 +218,6 @@ impl History {
 
     /// Gives the new changes of order rules their names. Such a rule is still stored at the end of its batch.
     fn name_rules(&mut self, machine: &StateMachine) {
-        if self.named < self.rows.len() {
-            self.rule_names.extend(machine.rules_in_force().map(|it| (it.number, it.rule.name().map(str::to_owned))));
-        }
         for row in &mut self.rows[self.named..] {
             if let Row::Change(change) = row
                 && change.feature.rule_slot().is_some()
@@ -267,7 +260,6 @@ impl History {
                 sequence: self.sequence,
                 timestamp: self.timestamp,
                 feature,
-                rule_name: None,
                 event,
                 operator: operator.to_owned(),
             })

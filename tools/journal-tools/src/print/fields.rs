@@ -260,6 +260,7 @@ fn part_known(tag: PartTag) -> Option<(&'static str, PartValue)> {
         PartTag::LONG_CLIENT_ORDER_ID => ("long_client_order_id", Text),
         PartTag::RULE_SOURCE => ("rule_source", Text),
         PartTag::RULE_FIELDS => ("rule_fields", Text),
+        PartTag::RULE_NAME => ("rule_name", Text),
         _ => (InstrumentFields::part_key(tag)?, Integer),
     })
 }

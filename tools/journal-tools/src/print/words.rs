@@ -202,12 +202,13 @@ impl Names {
 
     fn rule_fields(&self, record: &Record<'_>) -> Option<String> {
         let it = SetRuleFields::from_archived(record.body::<SetRuleFields>()?);
-        let values = String::from_utf8_lossy(record.parts().find(PartTag::RULE_FIELDS)?.value);
+        let text = |tag| Some(escaped(&String::from_utf8_lossy(record.parts().find(tag)?.value)).into_owned());
+        let (name, values) = (text(PartTag::RULE_NAME)?, text(PartTag::RULE_FIELDS)?);
         let owner = match it.firm {
             0 => format!("--symbol {}", self.name("instrument", it.instrument)),
             firm => format!("--firm {}", self.name("firm", firm)),
         };
-        Some(format!("rule set {} {} {owner}", it.rule, escaped(&values)))
+        Some(format!("rule set {name} {} {values} {owner}", it.rule))
     }
 
     fn mass_cancel(&self, record: &Record<'_>) -> Option<String> {

@@ -139,8 +139,11 @@ pub const CASES: &[Case] = &[
         let (firm, symbol) = (venue.size.firms, format!("I{}", venue.size.instruments));
         let values = |scope| Vec::from_iter((1..=4).map(|it| json!({"name": format!("{scope}_{it}"), "value": "2.5"})));
         venue.measure_during_slices(|venue| {
-            venue.admin(json!({"set_rule_fields": {"rule": 2, "firm": firm, "values": values("firm")}}))?;
-            venue.admin(json!({"set_rule_fields": {"rule": 2, "symbol": symbol, "values": values("instrument")}}))
+            venue
+                .admin(json!({"set_rule_fields": {"name": "r0", "rule": 2, "firm": firm, "values": values("firm")}}))?;
+            venue.admin(
+                json!({"set_rule_fields": {"name": "r0", "rule": 2, "symbol": symbol, "values": values("instrument")}}),
+            )
         })?;
         delete_named_rules(venue)
     }),

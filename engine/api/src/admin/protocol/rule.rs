@@ -31,7 +31,9 @@ pub struct ShowRuleState {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SetRuleFields {
-    /// The rule's number. It must be in force, so the values cannot reach another version.
+    /// The rule's name, or `order_rule` if it has none.
+    pub name: String,
+    /// The rule's number. That version must be in force and have this name, so the values cannot reach another.
     pub rule: u32,
     /// The firm, by id or code.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -44,7 +46,7 @@ pub struct SetRuleFields {
 }
 
 impl SetRuleFields {
-    /// Describes the change, as in `blocked=false of rule 7 for firm ALFA`.
+    /// Describes the change, as in `blocked=false of rule 7 (credit) for firm ALFA`.
     pub fn text(&self) -> String {
         let values = Vec::from_iter(self.values.iter().map(|it| format!("{}={}", it.name, it.value))).join(" ");
         let owner = match &self.firm {
@@ -52,7 +54,7 @@ impl SetRuleFields {
             Some(IdOrName::Name(code)) => format!("firm {}", IdOrName::argument(code)),
             None => self.symbol.clone().unwrap_or_default(),
         };
-        format!("{values} of rule {} for {owner}", self.rule)
+        format!("{values} of rule {} ({}) for {owner}", self.rule, self.name)
     }
 }
 

@@ -63,7 +63,7 @@ impl CommandContext {
         let (number, rule) =
             defined.check(&define.source).map_err(|why| Problem::new(ProblemCode::Refused, why.to_string()))?;
         let body = body::DefineRule { rule: number, language: rule.version() as u16, _reserved: [0; 2] };
-        let record = record(&body, PartTag::RULE_SOURCE, rule.source());
+        let record = record(&body, &[(PartTag::RULE_SOURCE, Policy::Reject, rule.source())]);
         let mut result = CommandResult::from(self.apply(&[record], identity).await);
         if result.count(RecordOutcome::Applied) != 0 {
             result.rule = Some(number);
@@ -89,12 +89,16 @@ impl Defined {
     }
 }
 
-pub(super) fn record(body: &impl Body, tag: PartTag, text: &str) -> Vec<u8> {
+/// No part may have the policy `Halt`: if the feature is reverted meanwhile, the record is unknown, and would then stop
+/// every node.
+pub(super) fn record(body: &impl Body, parts: &[(PartTag, Policy, &str)]) -> Vec<u8> {
     let mut out = vec![0; RECORD_LENGTH_MAX];
     let mut writer = RecordWriter::new(&mut out, Source::default(), body);
-    // If the feature is reverted meanwhile, the record is unknown, and a part with the policy `Halt` would stop every
-    // node.
-    let length = writer.part(tag, Policy::Reject, text.as_bytes()).finish();
+    for (tag, policy, text) in parts {
+        assert_ne!(*policy, Policy::Halt);
+        writer.part(*tag, *policy, text.as_bytes());
+    }
+    let length = writer.finish();
     out.truncate(length);
     out
 }

@@ -12,7 +12,7 @@ use lockstep_api::admin::protocol::{
 use lockstep_core::{Feature, StateMachine};
 use lockstep_pipeline::queries::EngineQueries;
 use lockstep_record::command as body;
-use lockstep_record::{FirmId, InstrumentId, PartTag};
+use lockstep_record::{FirmId, InstrumentId, PartTag, Policy};
 use lockstep_rule::{Rule, Scope, State};
 use lockstep_runtime::notation::escaped;
 
@@ -46,6 +46,12 @@ impl CommandContext {
         let number = set.rule;
         let read = move |machine: &StateMachine, found: &mut _| *found = Some(Target::find(machine, number, owner));
         let target = self.queries.ask(None, read).await.flatten().ok_or_else(views::timed_out)??;
+        if target.label != set.name {
+            let (label, meant) = (&target.label, escaped(&set.name));
+            return Err(refused(format!(
+                "rule {number} is {label}, not {meant}; nothing was set. See `lockstep rule show`"
+            )));
+        }
         let changes = target.changes(&set.values)?;
         // The log gets each value in its shortest form, which is never too long for a record.
         let text = Vec::from_iter(changes.iter().map(|[name, _, new]| format!("{name}={new}"))).join(" ");
@@ -56,7 +62,8 @@ impl CommandContext {
             instrument: owner.instrument.0,
         };
         let before = feature::FeatureSnapshot::now(&self.queries).await?;
-        let mut result = CommandResult::from(self.apply(&[record(&body, PartTag::RULE_FIELDS, &text)], identity).await);
+        let parts = [(PartTag::RULE_FIELDS, Policy::Reject, &*text), (PartTag::RULE_NAME, Policy::Ignore, &set.name)];
+        let mut result = CommandResult::from(self.apply(&[record(&body, &parts)], identity).await);
         self.explain_request(&Command::SetRuleFields(set.clone()), &before, &mut result).await;
         if result.count(RecordOutcome::Applied) != 0 && !result.pending {
             let Target { label, owner, .. } = &target;

@@ -177,7 +177,7 @@ fn the_guides_to_several_rules_and_their_fields_work_as_written() {
     assert!(printed.ends_with(blocks(guide, "text")[0]), "{printed}");
     order(0, "--user T1 buy 2500 AAPL 100");
     order(1, "--user T1 buy 2501 AAPL 100");
-    assert_contains(&exits(2, "lockstep rule set credit limit=1 --firm DEMO", path), &["the rule's number"]);
+    assert_contains(&exits(2, "lockstep rule set credit limit=1 bought=0 --firm DEMO", path), &["the rule's number"]);
 
     let counters = || exits(0, "lockstep counters", path);
     let has_both = |text: &str| ["credit\"} 2", "throttle\"} 0"].iter().all(|it| squeezed(text).contains(it));
@@ -187,7 +187,7 @@ fn the_guides_to_several_rules_and_their_fields_work_as_written() {
     let history = exits(0, "lockstep feature history data", path);
     assert_contains(
         &history,
-        &["(throttle) reverted: 4 -> 1", "(credit): rule set 2 limit=250000 bought=0 --firm DEMO by"],
+        &["(throttle) reverted: 4 -> 1", "rule set credit 2 limit=250000 bought=0 --firm DEMO by"],
     );
     let export =
         "lockstep journal export data --format csv --out out >/dev/null && cat out/rejects.csv out/operator.csv";

@@ -110,8 +110,8 @@ fn a_release_is_upgraded_to_this_build_and_back() {
         deploy.as_str(),
         "feature activate named_rules=on --yes",
         deploy_named.as_str(),
-        "rule set 2 sent=1 --firm 1",
-        "rule set 1 kept=4711.5 --firm 1",
+        "rule set named 2 sent=1 --firm 1",
+        "rule set order_rule 1 kept=4711.5 --firm 1",
         "feature revert named --yes --discard-state",
         "feature revert named_rules --yes",
     ] {

@@ -45,8 +45,6 @@ pub struct Request {
     pub sequence: u64,
     pub timestamp: u64,
     pub feature: Option<&'static Feature>,
-    /// The name of the order rule whose fields were set.
-    pub rule_name: Option<String>,
     pub event: String,
     pub operator: String,
 }
@@ -135,7 +133,6 @@ impl Row {
                 "sequence": request.sequence,
                 "timestamp": request.timestamp,
                 "feature": request.feature.map(|feature| feature.name),
-                "rule_name": request.rule_name,
                 "event": request.event,
                 "operator": request.operator,
             }),
@@ -149,8 +146,7 @@ impl Row {
                 let name = request.feature.map_or("operators", |feature| feature.name);
                 let at = Utc(request.timestamp);
                 let sequence = request.sequence;
-                let rule = request.rule_name.as_ref().map_or_else(String::new, |rule| format!(" ({rule})"));
-                let line = format!("{at}  record {sequence}  {name}{rule}: {}", request.event);
+                let line = format!("{at}  record {sequence}  {name}: {}", request.event);
                 by(line, &request.operator)
             }
         }

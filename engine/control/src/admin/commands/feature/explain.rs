@@ -30,7 +30,7 @@ fn command_of(pending: &PendingChange) -> String {
     match (&pending.feature, pending.action) {
         (Some(_), PendingAction::Finalise) => format!("feature finalise {name}"),
         (Some(_), PendingAction::Revert) => format!("feature revert {name}"),
-        (Some(feature), PendingAction::SetRuleFields) => format!("rule set {}", feature.value),
+        (Some(feature), PendingAction::SetRuleFields) => format!("rule set {name} {}", feature.value),
         (Some(feature), _) => format!("feature activate {name}={}", feature.value),
         (None, _) => "feature operators 1".to_owned(),
     }

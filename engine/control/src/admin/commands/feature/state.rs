@@ -348,10 +348,11 @@ fn view(feature: &Feature, value: u64, state: &FeatureState) -> FeatureView {
 
 /// Decodes a record that sets a rule's fields into its command.
 fn fields_view(machine: &StateMachine, record: &Record<'_>, body: &body::ArchivedSetRuleFields) -> SetRuleFields {
-    let text = record.parts().find(PartTag::RULE_FIELDS).map_or(&[][..], |part| part.value);
-    let text = String::from_utf8_lossy(text);
+    let part = |tag| String::from_utf8_lossy(record.parts().find(tag).map_or(&[][..], |part| part.value));
+    let text = part(PartTag::RULE_FIELDS);
     let values = text.split(' ').filter_map(|assignment| assignment.split_once('='));
     SetRuleFields {
+        name: part(PartTag::RULE_NAME).into_owned(),
         rule: body.rule.to_native(),
         firm: machine.firm_of(body.firm.to_native()).map(|firm| IdOrName::Name(views::text(&firm.code))),
         symbol: symbol_of(machine, InstrumentId(body.instrument.to_native())),

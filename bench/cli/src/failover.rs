@@ -72,9 +72,10 @@ enum Event {
     Transfer,
     /// A single-node site is lost, and an operator force-promotes the standby at another site
     Promote,
-    /// Nothing: the gateway of a single node hands its connections over to a new process
+    /// The node keeps running: the gateway of a single node hands its connections over to a new process
     Upgrade,
-    /// It loses the leadership to a node that `lockstep upgrade` puts on probation; only that node uses --dir
+    /// `lockstep upgrade` restarts another node, which takes the leadership for a trial period; only that node uses
+    /// --dir
     UpgradeNode,
 }
 

@@ -34,7 +34,7 @@ pub struct BenchArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 enum BenchCommand {
-    /// Measure order to acknowledgement through three nodes, against a baseline without logic
+    /// Measure order latency through three nodes, and compare it with a baseline that only replicates
     Replicated(replicated::ReplicatedArgs),
     /// Measure the latency and throughput of a running venue under OUCH load
     Order(Box<OrderArgs>),

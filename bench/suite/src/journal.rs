@@ -58,7 +58,7 @@ pub struct JournalArgs {
     /// Number of rounds
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     pub rounds: u32,
-    /// Queue depths (writes in flight), for both sides.
+    /// Queue depths (writes in flight), for both the journal writer and the raw writes.
     #[arg(long, value_name = "N", default_values_t = [1, 2, 4], value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..=4))]
     pub depths: Vec<u32>,
     #[command(flatten)]
@@ -67,7 +67,7 @@ pub struct JournalArgs {
     // Otherwise the appending thread would inherit this core, and both would spin on it.
     #[arg(long, value_name = "CORE", requires = "worker_core")]
     pub core: Option<usize>,
-    /// Core of the thread that appends in the stream, like a sequencer on its own core.
+    /// Core of the thread that appends batches in the throughput test, like a sequencer on its own core.
     #[arg(long, value_name = "CORE")]
     pub worker_core: Option<usize>,
 }

@@ -51,7 +51,7 @@ const BUILD_NOTE: &str = if cfg!(debug_assertions) { " (slow debug build)" } els
 
 #[derive(Args)]
 pub struct DemoArguments {
-    /// Duration of the load, before and after the kill together; with --upgrade, between the steps together; 2s to 10m
+    /// Total duration of the load, 2s to 10m; it is divided among the steps of the demo
     #[arg(long, value_name = "DURATION", default_value = "6s", value_parser = parse_load)]
     duration: Duration,
     /// New directory for all files [default: demo-TIME in the build's target directory, or in the current directory
@@ -61,8 +61,8 @@ pub struct DemoArguments {
     /// Keep the working directory, with the journals and the detailed log; by default it is kept only after a failure
     #[arg(long)]
     keep: bool,
-    /// Then run the 24/7 preset with a moving market, all services and a console until Ctrl-C; with --cluster, on three
-    /// nodes
+    /// After the demo, run a 24/7 venue with a moving market, all services and a web console until Ctrl-C; with
+    /// --cluster, on three nodes
     #[arg(long)]
     stay: bool,
     /// Run a three-node cluster behind a gateway, kill its leader and fail over

@@ -46,7 +46,7 @@ pub struct FeedArguments {
     /// `$LOCKSTEP_FEED_TRADING`, if that file exists
     #[arg(long, value_name = "FILE")]
     trading_api: Option<PathBuf>,
-    /// Maximum number of connections; WebSockets leave up to 32 of them for REST and health checks
+    /// Maximum number of connections; up to 32 of them are reserved for REST and health checks
     #[arg(
         long,
         value_name = "N",
@@ -54,10 +54,10 @@ pub struct FeedArguments {
         value_parser = clap::value_parser!(u32).range(1..=1_000_000)
     )]
     connections_max: u32,
-    /// Close a subscriber that has more than this unsent
+    /// Disconnect a subscriber whose unsent data exceeds this size
     #[arg(long, value_name = "SIZE", default_value = size(Limits::default().backlog_bytes_max), value_parser = parse_size)]
     backlog_max: usize,
-    /// Close the slowest subscribers when all together have more than this unsent
+    /// Disconnect the slowest subscribers when the unsent data of all subscribers exceeds this size
     #[arg(long, value_name = "SIZE", default_value = size(Limits::default().memory_bytes_max), value_parser = parse_size)]
     memory_max: usize,
     /// Terminate immediately, as on SIGKILL, when the parent process exits
@@ -70,12 +70,13 @@ pub struct FeedArguments {
 
 #[derive(Subcommand)]
 enum FeedCommand {
-    /// List the processes of the running feed: the one that accepts connections, and those that drain
+    /// List the processes of the running feed: the one that accepts connections, and older ones that still serve theirs
     Status(StatusArguments),
     /// Start a new process for new connections, without disconnecting a subscriber
     ///
-    /// It gets the options of the running feed, which must include a state file. The old process keeps its subscribers,
-    /// and ends with the last. If the new one fails to start or to catch up, nothing changes.
+    /// The new process gets the options of the running feed, which must include a state file. The old process keeps its
+    /// subscribers, and exits when the last one has disconnected. If the new process fails to start or to catch up,
+    /// nothing changes.
     Upgrade(UpgradeArguments),
 }
 

@@ -57,7 +57,7 @@ pub struct ReplicatedArgs {
     /// States of the market data feed, separated by commas
     #[arg(long, value_enum, value_delimiter = ',', default_value = "idle")]
     feed: Vec<Feed>,
-    /// How long to measure each side in each round
+    /// How long to measure the venue, and then the baseline, in each round
     #[arg(long, default_value = "1s", value_parser = duration_in(Duration::from_millis(10)..=DAY))]
     duration: Duration,
     /// Number of rounds for each combination of policy, path, rate and feed

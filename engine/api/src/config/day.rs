@@ -22,7 +22,8 @@ pub enum DayOpening {
     /// The node opens the trading day that is due, once per date, and closes it when it is over.
     #[default]
     Automatic,
-    /// The node opens no day, and closes one only at `close_at`. If that is `"never"`, it still rolls the open day.
+    /// Only an operator opens a day. The node closes it only at `close_at`. If `close_at` is `"never"`, the node still
+    /// rolls an open day to the next date.
     Operator,
 }
 
@@ -144,13 +145,13 @@ pub struct DayConfig {
     /// `"Europe/Zurich"`.
     #[cfg_attr(test, schemars(with = "String"))]
     pub time_zone: ZoneName,
-    /// When a trading day opens. If this is not before `close_at`, the day opens on the evening before its date, as in
-    /// 18:00 to 17:00.
+    /// When a trading day opens. If this time is equal to or later than `close_at`, the day opens on the evening before
+    /// its date, for example from 18:00 to 17:00.
     #[cfg_attr(test, schemars(with = "ClockTime"))]
     pub open_at: TimeOfDay,
-    /// When an open day closes on its date. By default, at midnight. With `"never"` the venue trades around the clock:
-    /// at `open_at` the day rolls to the next date, and clients stay connected. Such a venue has no closed
-    /// weekdays, holidays or half days.
+    /// The time at which a trading day closes. By default, at midnight. With `"never"` the venue trades around the
+    /// clock: at `open_at` the day rolls, which means that the next trading day begins while clients stay connected.
+    /// Such a venue has no closed weekdays, holidays or half days.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(with = "Option<String>"))]
     pub close_at: Option<CloseAt>,

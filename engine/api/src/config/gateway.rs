@@ -62,8 +62,8 @@ pub struct RelayConfig {
     /// cancel-on-disconnect. At least `stale_after`, at most 10m.
     #[serde(default = "defaults::grace_ms", rename = "grace", with = "Milliseconds")]
     pub grace_ms: u32,
-    /// Buffer per client for requests that the venue has not confirmed, 32KiB to 16MiB. While it is full, the client is
-    /// not read.
+    /// Buffer per client for requests that the venue has not confirmed, 32KiB to 16MiB. While it is full, the gateway
+    /// reads no more requests from that client.
     #[serde(default = "defaults::request_buffer_bytes", with = "Bytes")]
     pub request_buffer_bytes: u32,
     /// The NIC through which the gateway reaches the nodes, if it is not the clients' NIC. With `network.bypass`, the

@@ -16,12 +16,12 @@ use std::path::PathBuf;
 
 #[derive(Args)]
 pub struct ApplyArguments {
-    /// A definition, such as the output of `export`, or a whole configuration file
+    /// A file with the venue's definition, such as the output of `export`, or a whole configuration file
     file: PathBuf,
     /// Show the difference and change nothing
     #[arg(long)]
     dry_run: bool,
-    /// Retire the instruments that the file omits, and remove the passwords of such sessions
+    /// Retire the instruments that the file omits, and remove the passwords of the sessions that it omits
     #[arg(long)]
     prune: bool,
     /// Apply the changes only if the venue still has the revision that a dry run showed

@@ -109,7 +109,7 @@ enum Subcommands {
     Activate {
         #[command(flatten)]
         activation: Activation,
-        /// For an order rule: discard for good whatever state the new version does not take over
+        /// For an order rule: permanently discard any state that the new version does not keep
         #[arg(long)]
         discard_state: bool,
     },

@@ -25,7 +25,7 @@ const SELF_TRADE_GROUP_BASE: u32 = 1_000_000_000;
 
 #[derive(Args)]
 pub struct IssueKey {
-    /// The key's name, a user of up to 6 characters: a new one, or one whose key has been revoked
+    /// The key's name, which is a user name of up to 6 characters. It must be new, or the name of a revoked key
     user: String,
     /// Code or id of the firm whose balances it trades. Required for a new user, and cannot change
     #[arg(long)]

@@ -80,8 +80,8 @@ pub struct ClientOptions {
     /// `export` and `promote`]
     #[arg(long, value_name = "DURATION", global = true, value_parser = parse_timeout)]
     timeout: Option<Duration>,
-    /// Repeat a command whose outcome was unknown, with the key that it printed: it takes effect once [default: a
-    /// random key]
+    /// To repeat a command whose outcome was unknown, pass the key that it printed; the command then takes effect only
+    /// once [default: a random key]
     #[arg(long, value_name = "NUMBER", global = true)]
     idempotency_key: Option<u64>,
     /// The key of the last request that had one.
@@ -132,13 +132,13 @@ enum Subcommands {
     RevokeKey(keys::RevokeKey),
     /// Create and fund firms for a load test on a staging venue, and print the command that runs it
     ///
-    /// It refuses if any other firm has a balance, a pending transfer or an open order. It is safe to repeat: that
-    /// changes the password, and cancels the orders of earlier runs. If deposits need a second operator, that operator
+    /// It refuses if any other firm has a balance, a pending transfer or an open order. It is safe to repeat; each run
+    /// sets a new password, and cancels the orders of earlier runs. If deposits need a second operator, that operator
     /// runs the same command (docs/how-to/measure.md).
     PrepareLoad(prepare_load::PrepareLoad),
-    /// Show how a file differs from the venue's definition, and apply it entirely or not at all
+    /// Apply a file's firms, sessions, instruments and calendar: show the changes, then make all of them or none
     Apply(apply::ApplyArguments),
-    /// Print the venue's definition as a file for `apply`, without password hashes
+    /// Print the venue's firms, sessions, instruments and calendar as a file for `apply`, without password hashes
     Export,
     #[command(flatten)]
     Protocol(AdminCommand),

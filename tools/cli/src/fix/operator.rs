@@ -32,8 +32,9 @@ pub enum FixCommand {
     },
     /// Start a new process for new logons, without disconnecting a client
     ///
-    /// It reads the configuration and the certificate again. The old process keeps its connections, and ends with the
-    /// last. If the new one fails to start, or only the old one reaches the venue, nothing changes.
+    /// The new process reads the configuration and the certificate again. The old process keeps its connections, and
+    /// exits when the last one has closed. Nothing changes if the new process fails to start, or if it cannot reach the
+    /// venue although the old one can.
     Upgrade(UpgradeArguments),
     /// Log a client out; it may log on again, and cancel-on-disconnect applies
     Disconnect(UserArgument),

@@ -23,7 +23,8 @@ pub struct GatewayArguments {
     /// Validate the configuration and the key, print the configuration with all defaults, and exit
     #[arg(long)]
     check_config: bool,
-    /// Terminate immediately, as on SIGKILL, when the parent process exits; an upgrade does not inherit this
+    /// Terminate immediately, as on SIGKILL, when the parent process exits; this no longer applies after `gateway
+    /// upgrade`
     #[arg(long)]
     end_with_parent: bool,
     /// Take over from the gateway at the other end of standard input
@@ -36,9 +37,9 @@ enum GatewayCommand {
     /// Replace the running gateway with a new process, without disconnecting a client
     ///
     /// The gateway starts the binary, which reads the configuration file again, and passes it all sockets. If the new
-    /// process fails before it has taken over, the old one continues. Another binary must first pass a self-test; if it
-    /// crashes or hangs within 10 s afterwards, the previous one starts again. Only root and the gateway's own user may
-    /// run this command.
+    /// process fails before it has taken over, the old one continues. If the binary differs from the running one, it
+    /// must first pass a self-test. If it then crashes or hangs within 10 s of taking over, the previous binary starts
+    /// again. Only root and the gateway's own user may run this command.
     Upgrade(upgrade::UpgradeArguments),
 }
 

@@ -79,7 +79,7 @@ enum Request {
     },
     /// List the session's open orders
     List,
-    /// Show the balances of the session's firm, and what its orders hold
+    /// Show the balances of the session's firm, and the amounts reserved for its open orders
     Balances,
 }
 

@@ -78,20 +78,20 @@ pub struct RestoreArguments {
     /// archive. The log then ends with its last segment
     #[arg(long)]
     rebuild: bool,
-    /// Restore for a drill, with a new cluster identity: the node can never fence or join production, or write to its
-    /// archive. Needs an explicit DIR, and implies --rebuild. Without --archive, the directory must be a file-level
-    /// copy that was never started
+    /// Restore a test copy for a recovery drill. The copy gets a new cluster identity, so it can never join or fence
+    /// the production cluster, or write to the production archive. Needs an explicit DIR, and implies --rebuild.
+    /// Without --archive, the directory must be a file-level copy that was never started
     // The configured directory is production's, and the drill marker is permanent.
     #[arg(long, requires = "directory", conflicts_with_all = ["segment", "snapshot", "replace"])]
     drill: bool,
-    /// Restore only up to the last batch that ends at or before this sequence number. DIR must be new, and becomes a
-    /// drill unless --production is given
+    /// Restore only up to the last batch that ends at or before this sequence number. DIR must be new. The result is a
+    /// test copy, as with --drill, unless --production is given
     #[arg(long, value_name = "SEQ", group = "point")]
     until: Option<u64>,
     /// Like --until, up to this time: 2026-01-02T09:30:00.5Z, 2026-01-02T10:30+01:00, or ns since the Unix epoch
     #[arg(long, value_name = "TIME", value_parser = utc::parse, group = "point")]
     until_time: Option<Utc>,
-    /// With --until or --until-time: make no drill, but a journal that replaces the venue
+    /// With --until or --until-time: restore a journal that replaces the production venue, instead of a test copy
     #[arg(long, requires = "point", conflicts_with = "drill")]
     production: bool,
     /// Print one JSON object

@@ -49,10 +49,12 @@ pub struct LossArguments {
     /// Data directory (or a copy) of the promoted node, or of a node that has joined it
     #[arg(long, value_name = "DIR")]
     new: Option<PathBuf>,
-    /// Instead of --new: the last sequence number that both logs share; `cluster promote` printed the next one
+    /// Instead of --new: the last sequence number that both logs share, which is one less than the number that `cluster
+    /// promote` printed
     #[arg(long, value_name = "SEQ")]
     after: Option<u64>,
-    /// List only the messages to this firm's sessions or about its orders, and no commands: the list to send to it
+    /// List only the messages to this firm's sessions or about its orders, without commands, so that you can send the
+    /// list to the firm
     #[arg(long, value_name = "FIRM")]
     firm: Option<String>,
 }

@@ -31,8 +31,8 @@ use std::path::{Path, PathBuf};
 pub struct RepairArguments {
     #[command(flatten)]
     journal: JournalArguments,
-    /// First sequence number to discard, acknowledged or not; it must begin a batch. A last resort: a plain start
-    /// repairs from the archive and from peers without loss
+    /// First sequence number to discard; it must begin a batch. Acknowledged records are discarded too, so this is a
+    /// last resort: a normal start repairs the log from the archive and from peers without loss
     #[arg(long, value_name = "SEQ", required_unless_present = "take_log_buffer")]
     cut_at: Option<u64>,
     /// Let the next start recover the last run's log buffer, after a crashed journal was moved to another file system

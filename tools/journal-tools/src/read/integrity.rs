@@ -19,10 +19,10 @@ pub const LAST_SEAL: &str = "last seal";
 
 #[derive(Args)]
 pub struct SealArguments {
-    /// File with the HMAC key of the seals
+    /// File with the HMAC key of the seals, the chained hashes of segments and snapshots (`seal.key_file`)
     #[arg(long, value_name = "FILE")]
     pub key: Option<PathBuf>,
-    /// File with the `last seal` lines of an earlier run; the hash chains must contain them
+    /// File with the `last seal` lines that an earlier `verify` printed; fail unless the journal still has those seals
     #[arg(long, value_name = "FILE")]
     anchors: Option<PathBuf>,
 }

@@ -26,7 +26,8 @@ pub struct Extent {
     #[arg(long)]
     pub segments_only: bool,
     /// Start from the snapshot with this batch index [default: the start of the log, or the oldest usable snapshot if
-    /// the log was trimmed, or the last back-out of a release that this binary replays differently]
+    /// the log was trimmed, or the snapshot of the last `lockstep rollback` if this binary replays the log before it
+    /// differently]
     #[arg(long, value_name = "INDEX")]
     pub from_snapshot: Option<u64>,
 }

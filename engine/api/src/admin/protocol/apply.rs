@@ -24,7 +24,7 @@ pub struct ApplyDefinition {
     /// The `sha256` under which the file was uploaded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upload: Option<String>,
-    /// Retire the instruments that the file omits, and remove the passwords of such sessions.
+    /// Retire the instruments that the file omits, and remove the passwords of the sessions that it omits.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub prune: bool,
     /// Only report the difference.

@@ -104,7 +104,8 @@ pub struct PromoteNode {
     #[arg(long, value_name = "RECORDS|unknown", default_value = "0")]
     #[serde(default)]
     pub accept_loss: AcceptedLoss,
-    /// Trust this host's clock although no peer confirms it and venue time would step by more than -10 s or +5 min.
+    /// Trust this host's clock although no peer confirms it, and it is more than 10 s behind the last record or more
+    /// than 5 min ahead of it.
     #[arg(long)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub accept_clock: bool,

@@ -22,7 +22,7 @@ commands! {
     /// The subcommands of `lockstep admin`.
     AdminCommand {
         /// Open the trading day that is due by the calendar, or today's. If the venue never closes and a day is open,
-        /// roll to the next date, which `--date` must name.
+        /// this ends that day and begins the next one; `--date` must then name the next date.
         #[command(name = "open-day")]
         OpenDay(OpenDay) -> CommandResult, OPERATE.verify("admin show day");
 
@@ -40,7 +40,8 @@ commands! {
         #[command(name = "keep-day")]
         KeepDay -> CommandResult, OPERATE.verify("admin show day");
 
-        /// Reopen a day that was closed by mistake, as a new trading session (`20261217B`); its day orders are gone.
+        /// Reopen a day that was closed by mistake, as a new trading session (`20261217B`); cancelled day orders do not
+        /// return.
         #[command(name = "reopen-day")]
         ReopenDay -> CommandResult, OPERATE.verify("admin show day");
 
@@ -56,7 +57,8 @@ commands! {
         #[command(name = "close")]
         Close(Instruments) -> CommandResult, OPERATE.verify("admin show instruments");
 
-        /// Set any trading state of one instrument or all; an auction then ends only by another command.
+        /// Set any trading state of one instrument or all; an auction started this way lasts until another command ends
+        /// it.
         #[command(name = "set-state")]
         SetState(SetState) -> CommandResult, OPERATE.verify("admin show instruments");
 
@@ -78,8 +80,8 @@ commands! {
         RetireInstrument(RetireInstrument) -> CommandResult,
             OPERATE.confirm("it delists the instrument").verify("admin show instruments");
 
-        /// Record the settlement price of an expired or retired contract. Until the next day begins and the contract is
-        /// deleted, another price corrects it.
+        /// Record the settlement price of an expired or retired contract. To correct the price, repeat the command with
+        /// another one. That is possible until the next trading day begins, when the contract is deleted.
         #[command(name = "settle")]
         SettleInstrument(SettleInstrument) -> CommandResult,
             OPERATE.confirm("it settles the contract").verify("admin show instruments");
@@ -100,8 +102,8 @@ commands! {
         #[command(name = "disable")]
         Disable(Disable) -> CommandResult, OPERATE.verify("admin show sessions");
 
-        /// Kill switch: disable order entry and cancel all open orders. For a firm or the venue, also freeze a wallet's
-        /// withdrawals.
+        /// Kill switch: disable order entry and cancel all open orders. For a firm or the whole venue, it also refuses
+        /// the withdrawals that a wallet program sends.
         #[command(name = "kill")]
         Kill(Scope) -> CommandResult, OPERATE.confirm("it cancels all open orders").verify("admin show sessions");
 
@@ -166,15 +168,17 @@ commands! {
         #[command(name = "transfer")]
         TransferBetween(TransferBetween) -> CommandResult, OPERATE.verify("admin show balances");
 
-        /// Correct a balance in a ledger that does not add up, without changing the supply. It is safe to repeat.
+        /// Correct a firm's balance when an asset's balances do not add up to its supply (deposits minus withdrawals).
+        /// It is safe to repeat.
         ///
-        /// It can only reduce the difference, and needs the same approval as a transfer (docs/how-to/wrong-ledger.md).
+        /// The command does not change the supply. It can only reduce the difference between the balances and the
+        /// supply, and needs the same approval as a transfer (docs/how-to/wrong-ledger.md).
         #[command(name = "book-difference")]
         BookDifference(BookDifference) -> CommandResult, OPERATE.verify("admin show balances");
 
-        /// Cancel a deposit, withdrawal or transfer that awaits a second operator, so that its id never pays.
+        /// Cancel a deposit, withdrawal or transfer that awaits a second operator, so that it can never take effect.
         ///
-        /// `lockstep feature operators` lists them. It is safe to repeat.
+        /// `lockstep feature operators` lists the waiting transfers. It is safe to repeat.
         #[command(name = "cancel-transfer")]
         CancelTransfer(CancelTransfer) -> CommandResult, OPERATE.verify("feature operators");
 
@@ -189,8 +193,8 @@ commands! {
         #[command(name = "set-precision")]
         SetPrecision(SetPrecision) -> CommandResult, OPERATE.verify("admin export");
 
-        /// Set how long a session may stay disconnected after a failover or a day's start before its orders are
-        /// cancelled.
+        /// Set how long a session has to reconnect after a failover or a day's start, before cancel-on-disconnect
+        /// applies.
         #[command(name = "set-grace")]
         SetGrace(SetGrace) -> CommandResult, OPERATE;
 
@@ -236,9 +240,9 @@ commands! {
 
         /// Restart this node with another binary; if that fails to start, the previous one runs again.
         ///
-        /// Only root and the node's own user may run it. One node of a cluster restarts at a time, never if the quorum
-        /// would be lost, and a leader first transfers leadership. The node responds at once: poll `show_restart` for
-        /// the outcome, as the command line does.
+        /// Only root and the node's own user may run it. Only one node of a cluster restarts at a time, and the restart
+        /// is refused if the quorum would be lost. A leader first transfers leadership. The command line waits for the
+        /// outcome. A program that uses the admin socket gets a response at once, and must poll `show_restart`.
         #[command(name = "restart")]
         RestartNode(RestartNode) -> RestartView, OPERATE.on_this_node().verify("admin show restart");
 
@@ -285,7 +289,7 @@ commands! {
         #[command(name = "sessions")]
         ShowSessions -> Vec<SessionView>, VIEW;
 
-        /// All instruments, by locate.
+        /// All instruments, ordered by their locate code in ITCH.
         #[command(name = "instruments")]
         ShowInstruments -> Vec<InstrumentView>, VIEW;
 
@@ -313,14 +317,16 @@ commands! {
         #[command(name = "positions")]
         ShowPositions(ShowPositions) -> Vec<PositionView>, VIEW;
 
-        /// The total, held and available balances of one firm or all, the collected fees, and each asset's supply.
+        /// The total, held and available balances of one firm or all, the collected fees, and each asset's supply
+        /// (deposits minus withdrawals).
         #[command(name = "balances")]
         ShowBalances(ShowBalances) -> Vec<AccountView>, VIEW;
 
-        /// Succeed only if a manual withdrawal with exactly these terms is safe to pay out.
+        /// Check that a withdrawal made with `admin withdraw` is safe to pay out.
         ///
-        /// On any node, it proves that the withdrawal is applied, and on the disk of a standby. If the venue has no
-        /// standby, it proves only that it is on a disk at this site, and says so.
+        /// The command succeeds only if a withdrawal with exactly these arguments has been applied and is on the disk
+        /// of a standby. You can run it on any node. If the venue has no standby, the command proves only that the
+        /// withdrawal is on a disk at this site, and says so.
         #[command(name = "withdrawal")]
         ShowWithdrawal(TransferFunds) -> StoredTransferView, VIEW;
 
@@ -369,28 +375,28 @@ commands! {
 
         /// Add an empty node while the cluster trades.
         ///
-        /// Each request advances the change by one step, until `state` is `done`. To resume after an interruption,
-        /// repeat the command with the node's id.
+        /// To resume after an interruption, repeat the command with the node's id. A program that uses the admin socket
+        /// must repeat its request until `state` is `done`.
         #[command(name = "add")]
         AddNode(AddNode) -> MembershipChange, OPERATE;
 
         /// Replace a failed node with an empty one while the cluster trades.
         ///
-        /// Each request advances the change by one step, until `state` is `done`; it is safe to repeat. Refused for the
-        /// leader, and for a node that is connected and healthy.
+        /// The command is safe to repeat. A program that uses the admin socket must repeat its request until `state` is
+        /// `done`. Refused for the leader, and for a node that is connected and healthy.
         #[command(name = "replace")]
         ReplaceNode(ReplaceNode) -> MembershipChange, OPERATE.confirm("the node is removed permanently");
 
         /// Remove a node while the cluster trades.
         ///
-        /// Each request advances the change by one step, until `state` is `done`; it is safe to repeat. Refused for the
-        /// leader, and if too few of the remaining nodes respond.
+        /// The command is safe to repeat. A program that uses the admin socket must repeat its request until `state` is
+        /// `done`. Refused for the leader, and if too few of the remaining nodes respond.
         #[command(name = "remove")]
         RemoveNode(RemoveNode) -> MembershipChange, OPERATE.confirm("the node is removed permanently");
 
         /// Set the acknowledgement policy (durability mode) while the cluster trades.
         ///
-        /// The change is committed when a reply has `done`.
+        /// On the admin socket, a reply with `done` means that the change is committed.
         #[command(name = "policy")]
         SetPolicy(SetPolicy) -> PolicyView, OPERATE;
 
@@ -405,19 +411,19 @@ commands! {
         ///
         /// The node first probes its peers for at most 5 s. It refuses if it reaches a leader, a node that has a
         /// leader, or a quorum; if a peer is alive but does not accept its connection; if a connected peer has a longer
-        /// log; or if the data loss exceeds the accepted one. Clients can log in once the cluster status has `serving`.
-        /// The venue is then cancel-only until it is enabled.
+        /// log; or if more records could be lost than `--accept-loss` allows. Clients can log in once the node is
+        /// serving. The venue then accepts only cancels until you run `lockstep admin enable --venue`.
         #[command(name = "promote")]
         PromoteNode(PromoteNode) -> PromotionView, OPERATE.on_this_node();
 
         /// Resume from the longest available log after a quorum may have lost acknowledged records.
         ///
-        /// Run it on the node with the longest log, and only if no absent node can be started. The venue is then
-        /// cancel-only until it is enabled.
+        /// Run it on the node with the longest log, and only if no absent node can be started. The venue then accepts
+        /// only cancels until you run `lockstep admin enable --venue`.
         #[command(name = "recover")]
         AcceptLoss(AcceptLoss) -> (), OPERATE.on_this_node().confirm("acknowledged records may be lost");
 
-        /// Permanently skip a poison record, which aborts every node that applies it.
+        /// Permanently skip a poison record: a log record that crashes every node that applies it.
         ///
         /// A standalone node must be stopped first. Refused if any node has applied the record, or if it was never
         /// committed.

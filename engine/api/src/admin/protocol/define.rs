@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct DefineFirm {
-    /// The firm's id, from 1. By default the id that the code has, or else a free one.
+    /// The firm's id, from 1. By default, an existing firm keeps its id, and a new firm gets a free one.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]
     pub id: Option<u32>,
@@ -29,7 +29,7 @@ pub struct DefineFirm {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct DefineSession {
-    /// The session's id, from 1. By default the id that the user has, or else a free one.
+    /// The session's id, from 1. By default, an existing session keeps its id, and a new session gets a free one.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]
     pub id: Option<u32>,
@@ -46,12 +46,13 @@ pub struct DefineSession {
     #[arg(long)]
     pub firm: Option<IdOrName>,
     /// Password hash as a PHC string, from `lockstep admin hash-password`. `none` removes the password: the session is
-    /// disconnected and cannot log in. `revoked`, which `revoke-key` sends, also marks it as an API key.
+    /// disconnected and cannot log in. `revoked` does the same and marks the session as a revoked API key; `revoke-key`
+    /// uses this value.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "HASH")]
     pub password_argon2id: Option<Secret>,
-    /// Codes or ids of up to 16 other firms for which the session may enter orders, or receives drop copy. An empty
-    /// list (`none` on the command line) removes them.
+    /// Codes or ids of up to 16 other firms for which the session may enter orders. A drop copy session receives the
+    /// orders of these firms. An empty list (`none` on the command line) removes them.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "FIRM,...", value_parser = parse_list::<IdOrName>)]
     pub permitted_firms: Option<List<IdOrName>>,
@@ -66,7 +67,8 @@ pub struct DefineSession {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct DefineInstrument {
-    /// The instrument's id. By default the id that the symbol has, or else the next one. Ids are never reused.
+    /// The instrument's id. By default, an existing instrument keeps its id, and a new instrument gets the next one.
+    /// Ids are never reused.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]
     pub id: Option<u32>,

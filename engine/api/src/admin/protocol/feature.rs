@@ -19,7 +19,8 @@ pub struct FeatureValue {
     /// `50000`, `on`, or a price such as `199.99`.
     #[arg(skip)]
     pub value: String,
-    /// Set it for this instrument only: immediately, and without guards.
+    /// Set the value for this instrument only. Such a change takes effect immediately, and cannot have a guard (an
+    /// automatic revert).
     #[arg(long, conflicts_with_all = ["at", "guards"])]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub symbol: Option<String>,
@@ -27,15 +28,16 @@ pub struct FeatureValue {
     #[arg(long, value_name = "TIME|day-open")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<FeatureTime>,
-    /// Revert the change automatically if it causes too many events; at most four guards.
+    /// Guards: limits on events such as rejects. If one is exceeded, the change is reverted. At most four.
     #[arg(long = "guard", value_name = "EVENT=THRESHOLD/WINDOW[,OPTION]...", long_help = GUARD_HELP)]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub guards: Vec<FeatureGuard>,
-    /// With the current value: remove its guards.
+    /// Remove the feature's guards, the limits that revert it automatically. Give the current value with this option.
     #[arg(long, conflicts_with_all = ["symbol", "at", "guards"])]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub no_guards: bool,
-    /// Nodes that need not support the feature. They stop at this command, even if the change is scheduled.
+    /// Proceed although these nodes do not support the feature. Such a node stops as soon as it reaches this command in
+    /// the log, even if the change is scheduled for later.
     #[arg(long, value_name = "NODE")]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub without: Vec<u64>,
@@ -60,11 +62,12 @@ pub struct RevertFeature {
     #[arg(long, conflicts_with = "at")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub symbol: Option<String>,
-    /// Schedule the revert for a time, or for the opening of the next day. Requires `default`.
+    /// Schedule the revert for a time, or for the opening of the next day. Requires the option `default`.
     #[arg(long, value_name = "TIME|day-open", requires = "default")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<FeatureTime>,
-    /// Revert all changes: matching works as without the feature, or the instrument inherits the venue's value.
+    /// Revert all changes, so that matching works as without the feature. For one instrument, return to the venue-wide
+    /// value.
     #[arg(long)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub default: bool,
@@ -72,7 +75,7 @@ pub struct RevertFeature {
     #[arg(long, conflicts_with_all = ["at", "default"])]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub planned: bool,
-    /// For an order rule: discard for good whatever state the revert does not keep.
+    /// For an order rule: permanently discard any state that the revert does not keep.
     #[arg(long, conflicts_with = "planned")]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub discard_state: bool,
@@ -97,7 +100,8 @@ pub struct ConfirmFeature {
     )]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Confirm only the request with this sequence, so that an unseen request cannot be confirmed by accident.
+    /// Confirm only the request with this sequence number, so that you cannot accidentally confirm a request that you
+    /// have not seen.
     #[arg(long, value_name = "SEQ")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub record: Option<u64>,

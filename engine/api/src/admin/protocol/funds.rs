@@ -33,8 +33,8 @@ pub struct TransferFunds {
     pub amount: String,
     /// The base or quote currency of a funded instrument, such as USD.
     pub asset: String,
-    /// Identifies the transfer among the firm's manual ones. Use increasing numbers from 1, and the same one in a
-    /// retry.
+    /// A number that you choose, unique among the transfers that operators make for this firm. Use increasing numbers
+    /// from 1, and the same number when you retry.
     #[arg(long, value_name = "ID")]
     #[serde(with = "super::id")]
     #[cfg_attr(test, schemars(with = "String"))]
@@ -54,7 +54,7 @@ pub struct TransferBetween {
     pub amount: String,
     /// The base or quote currency of a funded instrument.
     pub asset: String,
-    /// Identifies the transfer among the paying firm's manual ones.
+    /// A number that you choose, unique among the transfers that operators make for the paying firm.
     #[arg(long, value_name = "ID")]
     #[serde(with = "super::id")]
     #[cfg_attr(test, schemars(with = "String"))]
@@ -72,7 +72,7 @@ pub struct BookDifference {
     pub amount: String,
     /// The asset whose balances do not add up.
     pub asset: String,
-    /// Identifies the booking among the firm's manual transfers.
+    /// A number that you choose, unique among the transfers that operators make for this firm.
     #[arg(long, value_name = "ID")]
     #[serde(with = "super::id")]
     #[cfg_attr(test, schemars(with = "String"))]
@@ -130,7 +130,7 @@ impl LedgerFault {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct CancelTransfer {
-    /// The transfer's first firm: its code or id, or `fee-account`.
+    /// The firm of the deposit or withdrawal, or the paying firm of a transfer: its code or id, or `fee-account`.
     pub firm: IdOrName,
     /// The transfer's id.
     #[arg(long, value_name = "ID")]
@@ -168,12 +168,12 @@ pub struct PendingTransfer {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ShowBalances {
-    /// The firm's code or id, or `fee-account`, which also shows the supply. Default: that account, and all that have a
-    /// balance or have had a transfer.
+    /// The firm's code or id, or `fee-account`, which also shows the supply. Default: the fee account, and all firms
+    /// that have a balance or have had a transfer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub firm: Option<IdOrName>,
-    /// Also show the firm's manual transfer with this id, and fail unless it is applied and stored as `show withdrawal`
-    /// requires. It compares no terms, so it is no check before a payout.
+    /// Also show the transfer with this id that an operator made for the firm, and fail unless it is applied and safely
+    /// stored. This does not check the amount or the asset, so use `show withdrawal` before a payout.
     #[arg(long, value_name = "ID", requires = "firm")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transfer: Option<TransferId>,
@@ -399,6 +399,6 @@ pub struct StoredTransferView {
 pub struct SetPrecision {
     /// A currency, such as USD.
     pub asset: String,
-    /// The most decimal places; 18 removes the limit.
+    /// The maximum number of decimal places; 18 removes the limit.
     pub decimals: u8,
 }

@@ -11,8 +11,8 @@ pub const RESTART_WAIT_MS_MAX: u32 = 3_600_000;
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct RestartNode {
-    /// The binary to start. Only root and the node's user may be able to change it, or any directory or link on its
-    /// path.
+    /// The binary to start. It is refused if anyone but root and the node's user can change the file, or any directory
+    /// or link on its path.
     #[arg(value_name = "BINARY")]
     pub binary: String,
     /// Refuse unless the binary has this SHA-256.
@@ -22,10 +22,11 @@ pub struct RestartNode {
     /// How long the binary may take to recover and to rejoin its cluster; at most one hour.
     #[arg(long = "start-timeout", value_name = "DURATION", value_parser = parse::milliseconds::<u32>, default_value = "5m")]
     pub start_timeout_ms: u32,
-    /// How long it must then keep running before the restart is final; at most one hour.
+    /// The trial period after the node has rejoined, at most one hour. If the binary fails during this time, the
+    /// previous one runs again.
     #[arg(long = "probation", value_name = "DURATION", value_parser = parse::milliseconds::<u32>, default_value = "2s")]
     pub probation_ms: u32,
-    /// Restart a single node, or a voter that the quorum cannot spare, although trading stops meanwhile.
+    /// Restart even if trading stops meanwhile, because this is the only node or the cluster would lose its quorum.
     #[arg(long)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_downtime: bool,

@@ -46,7 +46,8 @@ pub struct StatusView {
     /// The instruments that do not trade freely, by cause. Absent if there are none, and before release 0.4.0.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub obstructed: Vec<ObstructedView>,
-    /// Records without effect, by reason.
+    /// Records that had no effect because their session or connection did not exist. `refused` counts refused operator
+    /// commands, and `silent` counts client requests that were ignored without a response.
     pub stale: u64,
     pub refused: u64,
     pub silent: u64,

@@ -31,34 +31,36 @@ pub struct InstrumentFields {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "ISIN")]
     pub isin: Option<String>,
-    /// What a quantity counts, such as BTC, or `none`. Fixed once the instrument has had an order.
+    /// The asset that is bought and sold, such as BTC, or `none`. Fixed once the instrument has had an order.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "CURRENCY")]
     pub base_currency: Option<String>,
-    /// What a price counts, such as USD, or `none`. Fixed once the instrument has had an order.
+    /// The currency of prices, such as USD, or `none`. Fixed once the instrument has had an order.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "CURRENCY")]
     pub quote_currency: Option<String>,
-    /// Decimal places of a price, 0 to 12. A price has at most 1,999,999,900 units, so each place costs a factor of 10
-    /// in range. Fixed once the instrument has had an order.
+    /// Decimal places of a price, 0 to 12. Each additional place divides the highest possible price by 10: with 4
+    /// places it is 199,999.99. Fixed once the instrument has had an order.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "N")]
     pub price_decimals: Option<u8>,
-    /// Decimal places of a quantity, 0 to 9. A quantity has at most 2,147,483,647 units.
-    /// Fixed once the instrument has had an order.
+    /// Decimal places of a quantity, 0 to 9. Each additional place divides the largest possible quantity by 10: with 0
+    /// places it is 2,147,483,647. Fixed once the instrument has had an order.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "N")]
     pub quantity_decimals: Option<u8>,
-    /// The unit of a quantity if it is above 1: a power of ten up to 1000000000. It replaces `quantity_decimals`.
+    /// Count quantities in multiples of this number, a power of ten up to 1000000000. Use it instead of
+    /// `quantity_decimals` for an asset that trades in very large quantities.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "QUANTITY", conflicts_with = "quantity_decimals")]
     pub quantity_unit: Option<Decimal>,
-    /// Minimum price increment. With other `price_decimals` than 4, the default is one unit of a price.
+    /// Minimum price increment. The default is 0.01 if `price_decimals` is 4, and otherwise 1 in the last decimal
+    /// place.
     #[serde(default, deserialize_with = "real::price", skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "PRICE")]
     pub tick_size: Option<Decimal>,
     /// The lowest valid price: 0, or a negative multiple of the tick size. `none` allows only positive prices. A
-    /// negative one lowers the highest price by the same amount.
+    /// negative value also lowers the highest possible price by the same amount.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "PRICE", allow_negative_numbers = true)]
     pub price_min: Option<OrNone>,
@@ -66,12 +68,12 @@ pub struct InstrumentFields {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "PRICE")]
     pub price_max: Option<OrNone>,
-    /// Quantity of one lot. The default is one unit of a quantity.
+    /// Quantity of one lot. The default is the smallest quantity that the instrument can express.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "QUANTITY")]
     pub lot_size: Option<Decimal>,
-    /// Maximum quantity of an order, at most 2,147,483,647 units. That is the default, except with 4 price decimals and
-    /// whole quantities, where it is the limit of OUCH.
+    /// Maximum quantity of an order, at most 2,147,483,647 times the smallest quantity. With 4 price decimals and whole
+    /// quantities, the default is 999,999, the limit of OUCH. Otherwise the default is the maximum.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "QUANTITY")]
     pub order_quantity_max: Option<Decimal>,
@@ -103,39 +105,44 @@ pub struct InstrumentFields {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "1..100", requires = "allocation")]
     pub top_share: Option<u32>,
-    /// Maximum distance of a trade from the reference price, at most 100%. 0% disables the collar.
+    /// Width of the price band (collar): the maximum distance of a trade from the reference price, at most 100%. 0%
+    /// disables the collar.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "PERCENT")]
     pub static_collar: Option<Value<Percent>>,
-    /// Like `static_collar`; the narrower one applies.
+    /// A second limit on the distance from the reference price, like `static_collar`. If both are set, the narrower one
+    /// applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "PERCENT")]
     pub dynamic_collar: Option<Value<Percent>>,
-    /// Maximum distance of a trade from the reference price, in ticks. 0 disables the collar. If it is omitted, a
-    /// new `tick_size` keeps its width.
+    /// Maximum distance of a trade from the reference price, in ticks. 0 disables the collar. If you change `tick_size`
+    /// and omit this value, it is converted so that the price band keeps its width.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "N")]
     pub static_collar_ticks: Option<u32>,
-    /// Like `dynamic_collar`, in ticks. 0 disables the collar. If it is omitted, a new `tick_size` keeps its width.
+    /// Like `dynamic_collar`, in ticks. 0 disables the collar. If you change `tick_size` and omit this value, it is
+    /// converted so that the price band keeps its width.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "N")]
     pub dynamic_collar_ticks: Option<u32>,
-    /// What happens to an order that would trade outside a collar.
+    /// What happens to an order that would trade outside the price band, which the collars define.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long)]
     pub collar_action: Option<CollarAction>,
-    /// The reference price of a collared instrument that has none yet, or `none`. Without a reference price, a funded
-    /// one takes no orders. Changing this key does not move an existing one: `lockstep admin set-reference-price` does.
+    /// The first centre of the price band, or `none`. It is used only while the instrument has no reference price; to
+    /// change an existing one, use `lockstep admin set-reference-price`. A funded instrument with a collar rejects all
+    /// orders until it has a reference price.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "PRICE", allow_negative_numbers = true)]
     pub initial_reference_price: Option<OrNone>,
-    /// What displayed orders must be worth to move the reference price, in the quote currency. With `none`, 500 times
-    /// `order_notional_min`.
+    /// Minimum value, in the quote currency, that displayed orders must have to move the reference price. `none`
+    /// selects the default, which is 500 times `order_notional_min`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "AMOUNT")]
     pub reference_notional_min: Option<OrNone>,
-    /// How far the reference price may move without an operator, at most 100%. A move that is slower than this much a
-    /// day does not count. With 0%, five times the wider collar.
+    /// How far the reference price may move before an operator must set a new one, at most 100%. Slow moves, of less
+    /// than this percentage per day, do not count towards the limit. 0% selects the default, which is five times the
+    /// wider collar.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "PERCENT")]
     pub reference_drift_max: Option<Value<Percent>>,
@@ -147,7 +154,8 @@ pub struct InstrumentFields {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "DURATION")]
     pub auction_random_end: Option<Value<Milliseconds>>,
-    /// Interval between indications during an auction, 10ms to 1h. 0s publishes only one, at the start.
+    /// Interval at which the indicative price is published during an auction, 10ms to 1h. 0s publishes only one, at the
+    /// start.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "DURATION")]
     pub indication_interval: Option<Value<Milliseconds>>,
@@ -156,9 +164,9 @@ pub struct InstrumentFields {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "TIME|never")]
     pub expires_at: Option<Expiry>,
-    /// An order holds what it could cost of its firm's balance, and a trade exchanges the two currencies
-    /// (docs/how-to/funds.md). It requires the feature `funds`, and cannot be undone once the instrument has had an
-    /// order.
+    /// Require funds for orders: each order reserves its maximum cost from its firm's balance, and each trade exchanges
+    /// the two currencies between the firms (docs/how-to/funds.md). It requires the feature `funds`, and cannot be
+    /// undone once the instrument has had an order.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub funded: Option<bool>,
@@ -172,8 +180,9 @@ pub struct InstrumentFields {
     #[arg(long, value_name = "PERCENT")]
     pub taker_fee: Option<Value<FeeRate>>,
     /// Makes a buyer pay its fee in the quote currency, on top of the price, so that it receives the whole quantity. A
-    /// buy holds a fee at this rate, and neither fee may exceed it. It cannot change while the instrument has live
-    /// orders. With the default, 0%, each side pays out of what it receives.
+    /// buy order reserves a fee at this rate, so `maker_fee` and `taker_fee` must not exceed it. The rate cannot change
+    /// while the instrument has open orders. With the default, 0%, each side's fee is deducted from the asset that it
+    /// receives.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, value_name = "PERCENT")]
     pub quote_fee_max: Option<Value<FeeRate>>,
@@ -328,7 +337,7 @@ pub enum CollarAction {
     Reject = collar_action::REJECT,
     /// A volatility auction starts.
     Auction = collar_action::AUCTION,
-    /// The order trades up to the edge, and rests there.
+    /// The order trades up to the edge of the price band, and its remainder rests at that price.
     Reprice = collar_action::REPRICE,
 }
 

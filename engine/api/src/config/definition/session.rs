@@ -24,8 +24,8 @@ pub struct SessionFields {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub order_entry: Option<bool>,
-    /// Let the session trade for any firm, which each of its orders must name. Its password can then trade everyone's
-    /// money. It changes only while the session has no open orders.
+    /// Let the session trade for any firm, which each of its orders must name. Anyone who has the session's password
+    /// can then trade with every firm's money. The setting can change only while the session has no open orders.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub broker: Option<bool>,

@@ -22,8 +22,8 @@ pub struct ClusterConfig {
     /// stored in the log at the first start, and can never change.
     pub partition: u8,
     /// This node and its peers; at most 7 voters: `[{ node = 1, address = "node1:9501", clients = "10.1.0.1:9001" }]`.
-    /// A new cluster lists all its nodes. After that only this node's own entry must be kept up to date: it learns and
-    /// stores where its peers are.
+    /// A new cluster lists all its nodes. Later, only this node's own entry must be kept up to date, because the node
+    /// learns and stores the addresses of its peers.
     pub nodes: Vec<ClusterNode>,
     /// The entries of `nodes` that begin as standbys; at most 7. Used only at bootstrap.
     pub standbys: Vec<u64>,
@@ -31,8 +31,8 @@ pub struct ClusterConfig {
     /// cluster.
     #[cfg_attr(test, schemars(with = "Option<String>"))]
     pub join: Option<ClusterIds>,
-    /// Set by `lockstep join`: the node that this one succeeds. If that node is fenced, `cluster status` stops listing
-    /// it.
+    /// Set by `lockstep join`: the old node that this one replaces. If the old node is fenced, `cluster status` stops
+    /// listing it.
     pub previous_node: Option<u64>,
     /// Listen address for peers, if it differs from this node's `address`, as behind NAT. By default that `address`; if
     /// it is a host name, its port on all interfaces.
@@ -57,8 +57,9 @@ pub struct ClusterConfig {
     /// three heartbeats. A node that is far from the other voters waits longer, so distance needs no change here.
     #[serde(rename = "election_timeout", with = "Milliseconds")]
     pub election_timeout_ms: u64,
-    /// After a power loss, how long a node waits in all for absent voters, standbys and its backup, in case a disk has
-    /// dropped writes that only they have. Set it to the time by which your hosts' boots can differ.
+    /// The total time that a node waits after a power loss for absent voters, standbys and its backup. If a faulty disk
+    /// has lost confirmed writes, they may have the only copy. Set it to the longest time by which one of your hosts
+    /// may finish booting after the others.
     #[serde(rename = "peer_wait", with = "Milliseconds")]
     pub peer_wait_ms: u64,
 }

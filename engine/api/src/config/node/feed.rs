@@ -19,9 +19,9 @@ pub struct FeedConfig {
     /// Addresses or networks (`"10.0.0.5"`, `"10.0.0.0/24"`) that may connect to `listen`. Empty allows all.
     #[serde(default)]
     pub networks: Vec<AddressRange>,
-    /// Addresses or networks of the venue's own subscribers, such as `lockstep feed` and monitors. Together with
-    /// `127.0.0.1`, `::1` and the address of `listen`, they share 16 connections beyond `connections_max`, which the
-    /// public cannot take.
+    /// Addresses or networks of the venue's own subscribers, such as `lockstep feed` and monitors. In addition to
+    /// `connections_max`, 16 connections are reserved for these addresses, for `127.0.0.1` and `::1`, and for the
+    /// address of `listen`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reserved_networks: Vec<AddressRange>,
     /// Addresses or networks whose MoldUDP64 retransmission requests are answered. Empty disables the retransmission

@@ -10,17 +10,20 @@ use serde::{Deserialize, Serialize};
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct LoginsConfig {
-    /// After this many wrong passwords from one address (IPv6: one /64), no password from that address is hashed. Users
-    /// whose last login came from there are still accepted. 0 disables the limit.
+    /// After this many wrong passwords from one address (IPv6: one /64), logins from that address are rejected, except
+    /// for users whose last login came from there. The count decreases over time; see `failure_period`. 0 disables the
+    /// limit.
     pub address_failures_max: u32,
-    /// After this many wrong passwords for one user, the user is rejected except from the address of the last login. A
-    /// user who has not logged in since the host booted is rejected from every address while the failures continue.
-    /// 0 disables the limit.
+    /// After this many wrong passwords for one user, the user is rejected except from the address of the last login. If
+    /// the user has not logged in since the host booted, no such address is known, so all of the user's logins are
+    /// rejected while the failures continue. 0 disables the limit.
     pub user_failures_max: u32,
     /// Each failure count decreases by one per period.
     #[serde(rename = "failure_period", with = "Milliseconds")]
     pub failure_period_ms: u64,
-    /// After this many successful logins, a user is rejected. 0 disables the limit.
+    /// Limits how fast a user can log in again and again. Each successful login adds one to the user's count, and each
+    /// `login_period` subtracts one. While the count is at this limit, the user's logins are rejected. 0 disables the
+    /// limit.
     pub user_logins_max: u32,
     /// Each user's login count decreases by one per period.
     #[serde(rename = "login_period", with = "Milliseconds")]

@@ -56,10 +56,10 @@ pub struct NetworkConfig {
     /// Network driver.
     #[serde(default)]
     pub driver: DriverChoice,
-    /// Makes order entry's thread poll the NIC, so that a request does not wait for an interrupt. A spinning thread
-    /// needs kernel bypass for that, and polls all the time if this is above zero
-    /// ([bypass.md](../how-to/bypass.md#poll-the-nic)). A parked thread polls for this long before it sleeps; it needs
-    /// Linux 6.9 and the driver `io_uring`, without kernel bypass.
+    /// Makes order entry's thread poll the NIC, so that a request does not wait for an interrupt. With a spinning
+    /// thread, this requires kernel bypass, and any value above zero makes the thread poll all the time
+    /// ([bypass.md](../how-to/bypass.md#poll-the-nic)). A thread with the idle strategy `park` polls for this long
+    /// before it sleeps. That requires Linux 6.9 and the driver `io_uring`, and works only without kernel bypass.
     #[serde(default, rename = "busy_poll", with = "Microseconds")]
     pub busy_poll_us: u32,
     /// Kernel bypass for order entry ([bypass.md](../how-to/bypass.md)).
@@ -74,16 +74,17 @@ pub struct NetworkConfig {
     #[serde(default = "defaults::bypass_sessions_max")]
     pub bypass_sessions_max: u32,
     /// Maximum number of connections, at most 9,984; reduced at startup if the host's limit of open files requires it.
-    /// At the limit, a new connection evicts one that has not logged in: preferably one that has been idle for a
-    /// second, then one whose login is waiting for a hash, then any other. If there is none, the new one is closed.
-    /// API keys [leave a sixteenth free](trading-api.md#keys-and-connections).
+    /// At the limit, a new connection replaces one that has not logged in. If all have logged in, the new connection is
+    /// closed. The last sixteenth of the connections is [not available to API
+    /// keys](trading-api.md#keys-and-connections).
     #[serde(default = "defaults::connections_max")]
     pub connections_max: u32,
     /// Rate limit per connection, with a burst of one tenth of it. A faster connection is read more slowly; no request
     /// is rejected or lost. 0 disables the limit.
     #[serde(default)]
     pub requests_per_second_max: u32,
-    /// Send buffer per connection, at least 16KiB. A connection that fills it is served from its stream file.
+    /// Send buffer per connection, at least 16KiB. If a slow client lets it fill up, the node sends that client's
+    /// further messages from the stream file on disk.
     #[serde(default = "defaults::send_buffer_bytes", with = "Bytes")]
     pub send_buffer_bytes: u32,
     /// A connection that has not logged in within this time is closed.

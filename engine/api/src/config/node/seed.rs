@@ -10,8 +10,9 @@ use serde::{Deserialize, Serialize};
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct SeedConfig {
-    /// The features that are on from the start, such as the corrections (docs/reference/corrections.md). Those that the
-    /// file's instruments require need not be listed.
+    /// The features that are active from the start. A new venue should list all corrections, which are the features
+    /// that fix matching faults of earlier releases (docs/reference/corrections.md). Features that the file's
+    /// instruments require are activated without being listed.
     pub features: Vec<String>,
 }
 

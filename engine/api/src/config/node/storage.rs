@@ -19,9 +19,9 @@ pub struct DataConfig {
     /// Directory for the journal, the stream files and the admin socket.
     pub directory: PathBuf,
     /// Path of the log buffer, which holds the tail of the log; by default `/dev/shm/lockstep-<random id>.log`, new at
-    /// each start. It must be on a memory file system to be fast, and survives a process crash but not a reboot. A file
-    /// that another data directory uses is rejected, so omit this key if copies of the directory may run. The metrics
-    /// file is created in the same directory.
+    /// each start. It must be on a memory file system to be fast, and survives a process crash but not a reboot. Two
+    /// data directories cannot share one log buffer, so omit this key if you may run a copy of the directory on this
+    /// host. The metrics file is created in the same directory.
     #[serde(default)]
     pub log_buffer: Option<PathBuf>,
 }
@@ -81,12 +81,12 @@ pub struct JournalConfig {
     /// Number of concurrent journal writes, 1 to 4. More than 1 helps only if batches arrive faster than the disk can
     /// write them.
     pub writes_in_flight: u32,
-    /// Bytes per second that the scrub reads to verify segments, snapshots and stream files. Each small file counts as
-    /// 512KiB. 0 disables the scrub; damage is then repaired only when it is read.
+    /// Read rate of the scrub, the background task that verifies segments, snapshots and stream files. 0 disables the
+    /// scrub; damage is then found and repaired only when the node needs the data.
     #[serde(with = "Bytes")]
     pub scrub_bytes_per_second: u64,
-    /// Time from the start of one scrub of all files to the start of the next, unless it takes longer. The first begins
-    /// with the node.
+    /// Interval between the starts of two scrubs of all files. A scrub that takes longer delays the next one. The first
+    /// scrub begins when the node starts.
     #[serde(rename = "scrub_every", with = "Seconds")]
     pub scrub_every_seconds: u64,
 }
@@ -130,7 +130,8 @@ impl Default for SnapshotConfig {
     }
 }
 
-/// Free-space thresholds. Of the journal's and the streams' file systems, the one with less free space counts.
+/// Free-space thresholds. If the journal and the stream files are on different file systems, the one with less free
+/// space counts.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
@@ -152,15 +153,14 @@ impl Default for DiskConfig {
     }
 }
 
-/// Retention of outbound streams, from which clients can replay earlier trading days. The feed store has the same
-/// limits, and is measured separately.
+/// Retention of outbound streams, from which clients can replay earlier trading days. The same limits apply separately
+/// to the stored market data.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct StreamsConfig {
-    /// Number of trading days before the current one whose streams are retained. Each roll begins a day. A reopened
-    /// date counts once, and
-    /// earlier sessions of the current date are always retained.
+    /// Number of trading days before the current one whose streams are retained. A date that was reopened counts as one
+    /// day.
     pub keep_days: u32,
     /// If the stream files exceed this total size, the oldest days are removed early. 0 disables the limit.
     #[serde(with = "Bytes")]
@@ -175,15 +175,16 @@ impl Default for StreamsConfig {
     }
 }
 
-/// Seals, which make changes to segments and snapshots detectable.
+/// Seals: a chain of hashes over the segments and snapshots, which makes later changes to those files detectable.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq, Default)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct SealConfig {
     /// Seal each finished segment and each snapshot.
     pub enabled: bool,
-    /// File whose whole content, at least 16 bytes, is the key of the seals. Keep a copy elsewhere. Without a key, a
-    /// seal is evidence only once it has been exported.
+    /// File whose whole content, at least 16 bytes, is the key of the seals. Keep a copy elsewhere. Without a key,
+    /// anyone who can change the files can also compute new seals, so only seals that you have copied elsewhere prove
+    /// anything.
     pub key_file: Option<PathBuf>,
 }
 
@@ -192,15 +193,15 @@ pub struct SealConfig {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct ArchiveConfig {
-    /// Directory for compressed copies of the files that are removed from the journal. Without it, a venue that rolls
-    /// its day uses `archive` in the data directory. Any other retains the whole log, which grows until the disk is
-    /// full.
+    /// Directory for compressed copies of the files that are removed from the journal. If the key is absent, a venue
+    /// that never closes uses `archive` in the data directory. A venue that closes then has no archive and retains the
+    /// whole log, which grows until the disk is full.
     pub directory: Option<PathBuf>,
     /// Continuous backup: also archive the live part of the journal, half a second after it is committed, so that a
     /// venue can be restored from the archive alone ([backup.md](../how-to/backup.md)).
     pub continuous: bool,
-    /// Delete archived files once the archive has this many later trading days, which span at least as many times 24
-    /// hours of log time. With 0, nothing is ever deleted.
+    /// Number of trading days to keep in the archive. Older files are deleted, but only when they are also at least
+    /// this many times 24 hours old. With 0, nothing is ever deleted.
     pub keep_days: u32,
 }
 
@@ -212,7 +213,8 @@ pub struct ArchiveConfig {
 pub struct CapacityConfig {
     /// Open orders of all sessions. A quarter of them can be iceberg, stop or pegged orders.
     pub open_orders_max: u32,
-    /// Number of instruments, including retired and unsettled ones until they are deleted. It does not limit their ids.
+    /// Number of instruments. Retired and unsettled instruments count until they are deleted. An instrument's id may be
+    /// higher than this number.
     pub instruments_max: u32,
     /// Highest session id; at most 16,777,215. Each API key is a session.
     pub sessions_max: u32,
@@ -224,8 +226,8 @@ pub struct CapacityConfig {
     /// are rejected. By default `firms_max` × `instruments_max`, at most 1,048,576; 32 MiB with their defaults.
     /// 0 disables positions and position limits, which saves up to 330 instructions per order.
     pub positions_max: Option<u32>,
-    /// Number of the day's most recent trades that can be broken, 80 bytes each in memory and 70 in a snapshot. Each
-    /// further trade replaces the oldest. With 0, no trade can be broken.
+    /// Number of the day's most recent trades that can be broken, 80 bytes each in memory and 70 in a snapshot. Older
+    /// trades can no longer be broken. With 0, no trade can be broken.
     pub trades_max: u32,
     /// Market-maker protections of all sessions.
     pub protections_max: u32,

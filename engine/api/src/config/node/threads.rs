@@ -25,7 +25,8 @@ pub enum AgentName {
     Consensus,
     Journal,
     Engine,
-    /// It blocks on the disk. If its entry has other agents, it runs on a parked thread of its own instead.
+    /// Writes the stream files, and may block on the disk. If you list it together with other agents, it gets a
+    /// separate thread with the idle strategy `park`.
     Stream,
     /// Optional, but always present with `[feed]`. It may block on the disk, so it needs a dedicated thread.
     Snapshot,
@@ -80,8 +81,7 @@ pub struct ThreadConfig {
     /// for it.
     pub idle: Idle,
     /// Nice value, -20 to 19, for cores that are not isolated; by default that of the process. Applied only if the host
-    /// allows it: a negative value needs CAP_SYS_NICE or `ulimit -e`. The worker that creates segments uses the value
-    /// of the journal's thread, unless a worker shares a core with an agent.
+    /// allows it: a negative value needs CAP_SYS_NICE or `ulimit -e`.
     #[serde(default)]
     pub nice: Option<i32>,
     /// Each agent must be on exactly one thread.
@@ -96,9 +96,10 @@ pub struct MemoryConfig {
     /// Lock each page in memory on first use, so that it is never swapped out. The node does not start unless it has an
     /// unlimited `ulimit -l` or CAP_IPC_LOCK.
     pub lock: bool,
-    /// The memory that the tables of the state may take. No capacity is raised beyond it, and the node stops if the log
-    /// needs more. 0 means 40% of the host's memory or of the cgroup's limit: snapshots need a second copy of the
-    /// state. With `[feed]` it means 26%, because the publisher needs a third.
+    /// Maximum memory for the tables of the state. A command that would raise a capacity beyond it is refused, and the
+    /// node stops if the capacities in its log need more. 0 means 40% of the host's memory or of the cgroup's limit,
+    /// because snapshots need a second copy of the state. With `[feed]`, 0 means 26%, because the publisher needs a
+    /// third copy.
     #[serde(with = "Bytes")]
     pub state_bytes_max: u64,
 }

@@ -13,7 +13,8 @@ pub struct SetCapacity {
     #[arg(long, value_name = "N")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub open_orders_max: Option<u32>,
-    /// Number of instruments, including retired and unsettled ones until they are deleted. It does not limit their ids.
+    /// Number of instruments. Retired and unsettled instruments count until they are deleted. An instrument's id may be
+    /// higher than this number.
     #[arg(long, value_name = "N")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instruments_max: Option<u32>,
@@ -41,7 +42,7 @@ pub struct SetCapacity {
     #[arg(long, value_name = "N")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub protections_max: Option<u32>,
-    /// Assets of funded instruments, at most 4,096. A raise can prevent a rollback (docs/reference/corrections.md).
+    /// Assets of funded instruments, at most 4,096. Raising it can prevent a rollback (docs/reference/corrections.md).
     #[arg(long, value_name = "N")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub assets_max: Option<u32>,

@@ -5,17 +5,17 @@ use lockstep_core::FirmDefaults;
 use lockstep_record::command::SetFirmDefaults;
 use serde::{Deserialize, Serialize};
 
-/// What applies to every firm without a setting of its own, also to those that are defined later.
+/// Defaults for every firm that has no setting of its own, including firms that are defined later.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize, PartialEq, Eq)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct FirmDefaultsConfig {
-    /// The most open orders of a firm whose `limits` have no `open_orders_max`; 0 = no limit. Keep it well below
-    /// `capacity.price_levels_max`, so that one firm cannot lock out the others.
+    /// Maximum number of open orders of a firm whose `limits` have no `open_orders_max`; 0 = no limit. Keep it well
+    /// below `capacity.price_levels_max`, so that one firm cannot lock out the others.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub open_orders_max: Option<u32>,
-    /// What happens instead of a continuous trade between two orders of one firm, from any of its sessions. The mode
-    /// of the order or its session takes precedence.
+    /// Self-trade prevention between any two orders of one firm in continuous trading, even if they come from different
+    /// sessions. The mode of the order or its session takes precedence.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub self_trade_mode: Option<SelfTradeMode>,
 }

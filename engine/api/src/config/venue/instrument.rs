@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct InstrumentConfig {
-    /// By default the id that the symbol has, or else the next one. Ids are never reused.
+    /// By default, an existing instrument keeps its id, and a new instrument gets the next one. Ids are never reused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<u32>,
     /// The instrument's code in OUCH and ITCH: 1 to 8 printable characters. Required.

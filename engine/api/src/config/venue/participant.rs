@@ -15,7 +15,7 @@ use std::collections::HashMap;
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct FirmConfig {
-    /// 1 to `capacity.firms_max`. By default the id that the code has, or else a free one.
+    /// 1 to `capacity.firms_max`. By default, an existing firm keeps its id, and a new firm gets a free one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<u32>,
     /// 1 to 4 upper-case letters or digits.
@@ -30,7 +30,7 @@ pub struct FirmConfig {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SessionConfig {
-    /// 1 to `capacity.sessions_max`. By default the id that the user has, or else a free one.
+    /// 1 to `capacity.sessions_max`. By default, an existing session keeps its id, and a new session gets a free one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<u32>,
     /// Login name: 1 to 6 letters or digits, case-insensitive.
@@ -41,8 +41,8 @@ pub struct SessionConfig {
     /// password, and a new session cannot log in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password_argon2id: Option<Secret>,
-    /// Codes of up to 16 other firms for which the session may enter orders, or receives drop copy. If the key is
-    /// absent, the list is kept, and a new session has none.
+    /// Codes of up to 16 other firms for which the session may enter orders. A drop copy session receives the orders of
+    /// these firms. If the key is absent, the list is kept, and a new session has none.
     #[serde(default)]
     pub permitted_firms: Option<Vec<String>>,
     #[serde(flatten)]

@@ -7,13 +7,14 @@ use lockstep_record::{Amount, Currency};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What can be paid into or out of the venue.
+/// The precision of deposits and withdrawals.
 #[derive(Clone, Debug, Default, Deserialize, Serialize, PartialEq, Eq)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct PrecisionConfig {
-    /// The most decimal places of each asset's deposits and withdrawals, such as `{ BTC = 8, USD = 2 }`. An asset has
-    /// 18 until it is listed. It requires the feature `funds`. `lockstep admin set-precision` changes one.
+    /// Maximum number of decimal places of each asset's deposits and withdrawals, such as `{ BTC = 8, USD = 2 }`. An
+    /// asset that is not in this table has 18. The key requires the feature `funds`. `lockstep admin set-precision`
+    /// changes one.
     pub decimals: BTreeMap<String, u8>,
 }
 

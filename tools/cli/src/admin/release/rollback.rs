@@ -45,14 +45,14 @@ const PREPARATION_WARNING: Duration = Duration::from_secs(5);
 pub struct RollbackArguments {
     #[command(flatten)]
     config: ConfigFile,
-    /// The binary that replaces the running one: the previous release, or one that fixes its matching. Only root and
-    /// the node's user may be able to change it or its path
+    /// The binary that replaces the running one: the previous release, or a newer one that fixes wrong matching. It is
+    /// refused if anyone but root and the node's user can change the file or its path
     #[arg(value_name = "BINARY")]
     binary: PathBuf,
     /// How long to wait for the same command on the other hosts
     #[arg(long, value_name = "DURATION", value_parser = parse_timeout, default_value = "30m")]
     wait: Duration,
-    /// If some nodes still run the previous release: restart a voter that the quorum cannot spare
+    /// If some nodes still run the previous release: restart this voter even if the cluster loses its quorum meanwhile
     #[arg(long)]
     allow_downtime: bool,
     /// Print the outcome as JSON

@@ -40,12 +40,14 @@ pub(super) const ACTIVATE: &str =
 pub struct UpgradeArguments {
     #[command(flatten)]
     config: ConfigFile,
-    /// The new binary. Only root and the node's user may be able to change it or its path [default: this one]
+    /// The new binary. It is refused if anyone but root and the node's user can change the file or its path [default:
+    /// this one]
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
     #[command(flatten)]
     shadow: ShadowOptions,
-    /// How long to wait for the shadow beyond --duration, and then for this host's turn
+    /// How long to wait for the comparison with the running node (`lockstep shadow`) beyond --duration, and then for
+    /// this host's turn to restart
     #[arg(long, value_name = "DURATION", value_parser = parse_timeout, default_value = "30m")]
     wait: Duration,
     /// Has no effect: the leader may be upgraded at any time
@@ -57,13 +59,15 @@ pub struct UpgradeArguments {
     /// How long the new binary may take to recover and to rejoin its cluster; at most one hour
     #[arg(long = "start-timeout", value_name = "DURATION", value_parser = parse::milliseconds::<u32>, default_value = "5m")]
     start_timeout_ms: u32,
-    /// How long it must then keep running before the upgrade is final; at most one hour
+    /// The trial period after the node has rejoined, at most one hour. If the new binary fails during this time, the
+    /// previous one runs again
     #[arg(long = "probation", value_name = "DURATION", value_parser = parse::milliseconds::<u32>, default_value = "2s")]
     probation_ms: u32,
-    /// How long the first upgraded voter leads on probation; 0s: it does not take the leadership
+    /// The trial period in which the first upgraded voter runs as the leader. If it fails during this time, it is
+    /// rolled back. With 0s, it does not take the leadership
     #[arg(long = "leader-probation", value_name = "DURATION", value_parser = leader_probation_ms, default_value = "10s")]
     leader_probation_ms: u32,
-    /// Run the checks and the shadow, but do not restart the node
+    /// Run the checks and the comparison with the running node, but do not restart the node
     #[arg(long)]
     dry_run: bool,
 }

@@ -48,7 +48,7 @@ pub struct ShadowOptions {
     /// Replay at most this much of the past, as far as the snapshots allow [default: the whole retained log]
     #[arg(long = "history", value_name = "DURATION", value_parser = parse::milliseconds::<u64>)]
     pub history_ms: Option<u64>,
-    /// Pass although a checksum covers no order, as on a new trading day
+    /// Pass even if the compared output contains no accepted order, as on a new trading day
     #[arg(long)]
     pub allow_idle: bool,
     /// Print the report as JSON

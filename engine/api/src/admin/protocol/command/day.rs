@@ -8,12 +8,13 @@ use serde::{Deserialize, Serialize};
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct OpenDay {
-    /// Another date than the calendar's, such as tomorrow's for an evening session; it must be after the last day's.
+    /// Open this date instead of the one that is due, such as tomorrow's for an evening session. It must be later than
+    /// the date of the last trading day.
     #[arg(long, value_parser = parse::date)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub date: Option<u32>,
-    /// For tests: allow a date more than one day after the calendar's in a venue that never closes. The day does not
-    /// roll until that date ends, and ITCH timestamps wrap after 78 hours.
+    /// For tests: allow a date more than one day after the calendar's in a venue that never closes. The trading day
+    /// then lasts until that date ends. ITCH timestamps overflow in a day that is longer than 78 hours.
     #[arg(long, requires = "date")]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub far_ahead: bool,

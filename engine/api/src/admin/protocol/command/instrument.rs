@@ -154,8 +154,8 @@ pub struct SettleInstrument {
     #[arg(allow_negative_numbers = true)]
     #[serde(deserialize_with = "crate::config::values::real::price")]
     pub price: Decimal,
-    /// Allow a price below the contract's `price_min`, or below zero if it has none. A contract with `price_max` stays
-    /// within its range.
+    /// Allow a price below the contract's `price_min`, or below zero if it has none. If the contract has a `price_max`,
+    /// the price must be within the contract's range even with this option.
     #[arg(long)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,

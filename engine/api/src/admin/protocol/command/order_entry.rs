@@ -50,8 +50,8 @@ pub struct Disable {
     #[arg(long)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub venue: bool,
-    /// For the venue: start a cancel-only window of this length, at most a day. It is announced to clients, has its own
-    /// reject reason, and ends by itself. During a window, this replaces its end.
+    /// For the venue: start a cancel-only window of this length, at most a day. The window is announced to clients, has
+    /// its own reject reason, and ends automatically. If a window is already running, this sets its new end.
     #[arg(long = "duration", value_name = "DURATION", value_parser = parse::milliseconds::<u64>, conflicts_with_all = ["session", "firm"])]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub duration_ms: Option<u64>,

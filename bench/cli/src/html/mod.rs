@@ -241,7 +241,7 @@ impl Page for SweepReport {
         type Pick = fn(&Summary) -> u64;
         let picks: [(&str, Pick); 3] = [("p50", |s| s.p50), ("p99", |s| s.p99), ("p99.9", |s| s.p99_9)];
         let mut all = Vec::new();
-        let mut spoiled = dots("spoiled by the generator or by host pauses", std::iter::empty(), Mark::Dots);
+        let mut spoiled = dots("invalid: late generator or host pauses", std::iter::empty(), Mark::Dots);
         for (name, pick) in picks {
             let mut line = dots(name, std::iter::empty(), Mark::Line);
             for step in &self.steps {

@@ -387,7 +387,7 @@ mod tests {
             let report = report_of(rounds);
             let text = report.to_string();
             assert_eq!(report.verdict(), verdict, "{text}");
-            assert_eq!(text.contains("no: spoiled by host pauses"), verdict == Verdict::Ok, "{text}");
+            assert_eq!(text.contains("no: host pauses"), verdict == Verdict::Ok, "{text}");
             assert!(text.contains("the host paused") && text.contains("1700"), "{text}");
         }
     }

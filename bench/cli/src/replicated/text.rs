@@ -125,7 +125,7 @@ fn comparison(ratio: &Ratio, validity: Validity) -> [String; 3] {
         Validity::TooFewSamples => "no: too few samples; raise --duration",
         Validity::Overloaded => "no: overloaded; lower --rate",
         Validity::UnsaturatedBaseline => "venue only: the generator limits the baseline",
-        Validity::Spoiled => "no: spoiled by host pauses",
+        Validity::Spoiled => "no: host pauses",
         Validity::NoisyBaseline => "no: the baseline varies too much",
         Validity::LateGenerator => "no: the generator was late",
     };

@@ -234,7 +234,7 @@ fn ratio_table(names: [&str; 2], runs: [&[LoadReport]; 2], percentiles: [Latency
     let mut table = report_table(["median of the rounds", names[0], names[1], "ratio", ""]);
     for (name, it) in ["p50", "p99", "p99.9"].into_iter().zip(percentiles) {
         let rounds = runs[0].iter().zip(runs[1]).map(|(side, baseline)| [&side.spoiled, &baseline.spoiled]);
-        let note = if Spoiled::in_median(name, rounds) { "spoiled by host pauses" } else { "" };
+        let note = if Spoiled::in_median(name, rounds) { "invalid: host pauses" } else { "" };
         table.row(cells![
             format!("{name} µs"),
             us(it.venue_ns),

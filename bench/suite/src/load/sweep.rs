@@ -234,7 +234,7 @@ impl fmt::Display for SweepReport {
             write!(f, "{} session(s), {}\n{}", report.sessions, report.profile, report.trading_note())?;
         }
         let mut table =
-            report_table(["offered/s", "completed/s", "p50 µs", "p99", "p99.9", "max", "spoiled by host pauses", ""]);
+            report_table(["offered/s", "completed/s", "p50 µs", "p99", "p99.9", "max", "invalid (host pauses)", ""]);
         for step in &self.steps {
             let LoadReport { all, completed_per_s, spoiled, .. } = &step.report;
             let note = match step.finding {

@@ -75,7 +75,7 @@ impl Pauses {
         } else if spoiled.0.is_empty() {
             format!("{self}\n")
         } else {
-            format!("{self}\nspoiled by these pauses: {spoiled}\n")
+            format!("{self}\ninvalid because of these pauses: {spoiled}\n")
         }
     }
 }
@@ -246,7 +246,7 @@ mod tests {
         assert_eq!(
             paused.explain(&paused.in_open_loop()),
             "the host paused the measuring thread 10 time(s) in 1.0 s, for up to 17.0 ms and 17.0 % of the time\n\
-             spoiled by these pauses: p90 and above\n"
+             invalid because of these pauses: p90 and above\n"
         );
         let busy = second(10, 16 * MS);
         assert_eq!((busy.count, busy.run_queue_waits, busy.in_open_loop()), (0, 10, Spoiled::default()));

@@ -142,7 +142,7 @@ impl fmt::Display for Setting {
             "{cpu_model}, {cores} {kind} cores · Linux {kernel} · clock {clock_source}, {} ns per read",
             self.clock_read_ns
         )?;
-        write!(f, "commit {} · {} build for {}", self.commit, self.build, self.target_cpu)
+        write!(f, "commit {} · {} build · target CPU: {}", self.commit, self.build, self.target_cpu)
     }
 }
 

@@ -156,9 +156,11 @@ impl Report<'_> {
         row(out, "sessions", machine.sessions().count())?;
         row(out, "instruments", machine.instruments().count())?;
         let counters = machine.counters();
-        let counts =
-            format!("{} stale, {} refused, {} ignored silently", counters.stale, counters.refused, counters.silent);
-        row(out, "without effect", counts)?;
+        let counts = format!(
+            "{} from ended connections, {} refused commands, {} requests that need no response",
+            counters.stale, counters.refused, counters.silent
+        );
+        row(out, "ignored records", counts)?;
         row(out, "speed", format!("{} records/s", self.speed()))?;
         Ok(())
     }

@@ -148,7 +148,13 @@ fn status(s: &StatusView) -> String {
         ("backup", s.backup.map_or("not reported by this release".to_owned(), cluster::backup)),
         ("grace", detail::period(s.grace_ns)),
         ("clock", clock_line(s)),
-        ("without effect", format!("{} stale, {} refused, {} silent", s.stale, s.refused, s.silent)),
+        (
+            "ignored records",
+            format!(
+                "{} from ended connections, {} refused commands, {} requests that need no response",
+                s.stale, s.refused, s.silent
+            ),
+        ),
         ("log lines lost", s.log_lines_lost.to_string()),
     ])
 }

@@ -41,9 +41,10 @@ enum Subcommands {
     Protocol(ClusterCommand),
     /// Check that the connected nodes have the same state as this node, and produce the same messages for clients
     Digest,
-    /// List the records that a node's log has lost; with --new, the messages that a forced promotion lost. It finds
-    /// lost records in the node's backup and in its `.cut` files, which hold what was truncated from the log. It needs
-    /// no running node
+    /// List the records that a node's log has lost; with --new, the messages that a forced promotion lost
+    ///
+    /// The command finds lost records in the node's backup and in its `.cut` files, which hold what was truncated from
+    /// the log. It needs no running node.
     Loss(LossArguments),
     /// Bring the machines of fenced nodes back as standbys, under new ids; prints a command for each of them
     Rejoin(RejoinArguments),

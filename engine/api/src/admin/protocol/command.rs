@@ -169,10 +169,9 @@ commands! {
         TransferBetween(TransferBetween) -> CommandResult, OPERATE.verify("admin show balances");
 
         /// Correct a firm's balance when an asset's balances do not add up to its supply (deposits minus withdrawals).
-        /// It is safe to repeat.
         ///
         /// The command does not change the supply. It can only reduce the difference between the balances and the
-        /// supply, and needs the same approval as a transfer (docs/how-to/wrong-ledger.md).
+        /// supply, and needs the same approval as a transfer (docs/how-to/wrong-ledger.md). It is safe to repeat.
         #[command(name = "book-difference")]
         BookDifference(BookDifference) -> CommandResult, OPERATE.verify("admin show balances");
 

@@ -75,8 +75,8 @@ pub struct NetworkConfig {
     pub bypass_sessions_max: u32,
     /// Maximum number of connections, at most 9,984; reduced at startup if the host's limit of open files requires it.
     /// At the limit, a new connection replaces one that has not logged in. If all have logged in, the new connection is
-    /// closed. The last sixteenth of the connections is [not available to API
-    /// keys](trading-api.md#keys-and-connections).
+    /// closed. The last sixteenth of the connections is
+    /// [not available to API keys](trading-api.md#keys-and-connections).
     #[serde(default = "defaults::connections_max")]
     pub connections_max: u32,
     /// Rate limit per connection, with a burst of one tenth of it. A faster connection is read more slowly; no request

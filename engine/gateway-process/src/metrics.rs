@@ -139,7 +139,8 @@ fn report(path: &Path, error: &io::Error) {
     tracing::error!(
         path = %path.display(),
         %error,
-        "cannot create the metrics file, so the monitor will report this gateway as down. Remove whatever has its name, \
-         also with the suffix .new, or free space there; then restart or upgrade the gateway"
+        "cannot create the metrics file, so the monitor will report this gateway as down. Remove any file at this \
+         path, and at this path with the suffix .new, or free space on its file system; then restart or upgrade the \
+         gateway"
     );
 }

@@ -100,7 +100,7 @@ impl TurnWatch {
         match leader.upgrade {
             Some(upgrade) if upgrade.binary == self.binary => {
                 if upgrade.is_on_probation {
-                    Turn::Waiting(format!("the end of the probation of the leader at {}", leader.name))
+                    Turn::Waiting(format!("the end of the probation (trial period) of the leader at {}", leader.name))
                 } else {
                     Turn::Due
                 }

@@ -388,8 +388,9 @@ fn create_counters(config: &Config) -> Result<Counters, Fatal> {
                 tracing::error!(
                     path = %path.display(),
                     %error,
-                    "cannot create the metrics file, so the monitor will report this node as down. Remove whatever \
-                     has its name, also with the suffix .new, or free space there; then restart the node"
+                    "cannot create the metrics file, so the monitor will report this node as down. Remove any file \
+                     at this path, and at this path with the suffix .new, or free space on its file system; then \
+                     restart the node"
                 );
                 break Counters::private().map_err(setup_fatal("memory for metrics"))?;
             }

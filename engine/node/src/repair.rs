@@ -119,7 +119,9 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
         files.is_clustered = peers.is_some();
         counters.counter(CounterId::DamagedFiles).set(1);
         if matches!(&missing, Missing::Tail(tail) if tail.cut.is_none()) {
-            (parts.report)("recovery: nothing proves where the log ended; asking the backup and the standbys for more");
+            (parts.report)(
+                "recovery: the end of the log may be missing; asking the backup and the standbys for later records",
+            );
         } else if matches!(missing, Missing::Tail(_)) {
             (parts.report)("recovery: the end of the log is torn or damaged; looking for an intact copy");
         } else if files.is_clustered || files.archive.is_some() {
@@ -241,8 +243,9 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
             let is_undamaged = self.repair.ambiguous_tail().is_some_and(|tail| tail.cut.is_none() || tail.is_torn);
             (self.report)(&if is_undamaged && self.standbys_until_ns.is_some() {
                 format!(
-                    "recovery: no copy continues the log so far ({why}). Start all nodes and standbys now: after \
-                     `cluster.peer_wait`, this node continues without what only they have"
+                    "recovery: no copy with later records has been found yet ({why}). Start all nodes and standbys \
+                     now: after `cluster.peer_wait`, this node continues without any records that only the absent \
+                     nodes have"
                 )
             } else {
                 format!(

@@ -78,8 +78,8 @@ pub enum HandshakeError {
     #[error("this node has no random numbers for a handshake")]
     NoRandomness,
     #[error(
-        "this process connects to no peer, because another one was connected with its id. Stop the copy; if this is the real node, then \
-        restart it"
+        "this process connects to no peer, because another process was already connected with the same node id. Stop \
+         whichever of the two is the copy. If this process is the real node, restart it afterwards"
     )]
     Duplicate,
     #[error("it refused this node: {}; see its log for details", reason(*.0))]

@@ -360,7 +360,8 @@ impl HealthMonitor {
                     last,
                     stored,
                     leader_last = status.last.0,
-                    "cluster: a replica lags and makes no progress, so it is no redundancy. Check its disk, and the event log there and here"
+                    "cluster: a replica lags and makes no progress, so it provides no redundancy. Check its disk, \
+                     and the event log there and here"
                 ),
                 (true, false) => {
                     tracing::info!(%node, "cluster: resolved: a replica makes progress again")

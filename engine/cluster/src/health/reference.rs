@@ -95,7 +95,8 @@ impl Reference {
                 return Some(fatal);
             }
             tracing::error!(
-                "cluster: this node is outvoted, and has answered clients up to batch {index}; it exits once a new timeline has begun"
+                "cluster: this node's state differs from the quorum's, and it has answered clients up to batch \
+                 {index}; it exits once a new timeline has begun"
             );
             self.deferred_exit = Some(DeferredExit { term, fatal });
         }

@@ -49,8 +49,9 @@ pub enum ElectionWait {
     )]
     MissingBatch(u64),
     #[error(
-        "the voters have lost records that standby {0} may have. Start it if it is down, and restart this node, which then fetches them. \
-         If it cannot, stop the voters and promote that standby"
+        "the voters have lost records that standby {0} may have. Start the standby if it is down, and restart this \
+         node, which then fetches the records. If this node cannot fetch them, stop the voters and promote that \
+         standby"
     )]
     LongerStandby(NodeId),
 }

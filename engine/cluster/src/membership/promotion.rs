@@ -104,10 +104,10 @@ pub enum PromotionRefused {
     )]
     Unauthenticated { node: NodeId, why: String },
     #[error(
-        "the last response from the address of node {0}, which was unauthenticated, claimed another cluster key. That node may be \
-         impossible to fence if it returns, and both sites would acknowledge orders. Copy its key to this node as `cluster.key.new` \
-         (no restart is needed), and repeat the command. If that key is lost, or the response was not the node's, see \
-         docs/how-to/promote.md, \"Fence and promote\""
+        "the last response from the address of node {0}, which was unauthenticated, claimed another cluster key. \
+         That node may be impossible to fence if it returns, and both sites would acknowledge orders. Copy its key \
+         to this node as `cluster.key.new` (no restart is needed), and repeat the command. If that key is lost, or \
+         the response was not the node's, see docs/reference/recovery.md#forced-promotion"
     )]
     OtherKey(NodeId),
     #[error(

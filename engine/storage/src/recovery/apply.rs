@@ -182,8 +182,9 @@ impl<'a, T: StreamStore> Replay<'a, T> {
         let replayer = self.replayer;
         if let Some(difference) = replayer.difference() {
             let consequence = if replayer.digests.contradiction().is_some() {
-                "clients were told otherwise, so this node serves none. If a quorum has its state, a new timeline starts. To lose \
-                 nothing, start the release that served them (docs/how-to/wrong-release.md)"
+                "clients have received other results than this replay gives, so this node serves no clients. If a \
+                 quorum has the same state as this node, a new timeline starts. To lose nothing, start the release \
+                 that served the clients (docs/how-to/wrong-release.md)"
             } else {
                 "comparing digests with the peers will show which state is correct"
             };

@@ -291,9 +291,10 @@ pub fn check_no_floor<S: Storage>(storage: &S) -> Result<(), Fatal> {
         return Ok(());
     }
     let what = format!(
-        "a release was backed out after batch {floor}, and no snapshot from there on is usable. This release may replay the \
-         earlier batches differently: replace this node. If it is the last copy, remove {}/{} and start it; a difference is \
-         then reported (docs/how-to/wrong-release.md)",
+        "a release was backed out after batch {floor}, and no snapshot from there on is usable. This release may \
+         replay the earlier batches differently: replace this node. If this node has the last copy of the log, \
+         remove {}/{} and start the node; it then reports any difference in the replay \
+         (docs/how-to/wrong-release.md)",
         storage.describe(),
         snapshot::floor_name(floor)
     );

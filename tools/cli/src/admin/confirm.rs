@@ -75,7 +75,7 @@ fn describe(command: &Command, effect: &str, connection: &mut NodeConnection<'_>
             let money = if scope.session.is_some() {
                 ""
             } else {
-                ". With corrections_0_4 it also freezes a wallet's withdrawals"
+                ". If the feature corrections_0_4 is active, it also freezes a wallet's withdrawals"
             };
             format!("it cancels {whose}, and rejects new ones until `enable`{money}")
         }
@@ -169,7 +169,8 @@ pub fn describe_finalise(name: &str, connection: &mut NodeConnection<'_>) -> Res
         own => format!(". These instruments keep their overrides until they are retired: {}", own.join(", ")),
     };
     Ok(format!(
-        "{} becomes permanent: it cannot be changed or reverted, any scheduled change is dropped, and its guards end{own}",
+        "{} becomes permanent: it cannot be changed or reverted, any scheduled change is dropped, and its guards \
+         (automatic reverts) end{own}",
         escaped(name)
     ))
 }

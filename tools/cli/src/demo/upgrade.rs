@@ -30,7 +30,7 @@ const STEPS: &[Step] = &[
         "Replace each node's binary, after checking that it computes the same trades.",
         "The new binary first runs as a shadow: it replays the node's log, and must compute the same results as the running\n\
          binary. Only then does the node restart, while the other two continue. The first one takes the leadership on\n\
-         probation: if it crashed or hung, it would be rolled back. It keeps it, so the leader changes once.",
+         probation: if it crashed or hung, it would be rolled back. Once it has passed, it stays the leader.",
         upgrade_nodes,
     ),
     (

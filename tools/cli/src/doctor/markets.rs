@@ -35,7 +35,8 @@ fn findings(definition: &DefinitionFile) -> Vec<Finding> {
     }
     let mut findings = vec![price_levels(&definition.capacity), positions(definition)];
     if definition.firm_defaults.open_orders_max.unwrap_or(0) == 0 {
-        let what = "firm_defaults.open_orders_max is not set, so one firm can use all of the venue's orders";
+        let what =
+            "firm_defaults.open_orders_max is not set, so one firm can use up the venue's capacity for open orders";
         findings.push(Finding::warn("orders per firm", what, format!("set it as in {GUIDE}")));
     }
     if let Some(symbols) = lacking(&pairs, |it| it.order_notional_min.is_some_and(|minimum| minimum.0.is_some())) {

@@ -47,10 +47,11 @@ pub struct FeatureValue {
     pub discard_state: bool,
 }
 
-const GUARD_HELP: &str = "Revert the change automatically if it causes too many events; at most four guards: \
-    rejects=100/10s, reject-0x13=5/1s, collar-cancels=10/1m, trades-through=5/1s or volatility-auctions=3/10m. Options \
-    follow after commas: firms=N, the number of firms that the events must come from (3); for=DURATION, the guard's \
-    lifetime (24h); warn, to log a warning instead of reverting";
+const GUARD_HELP: &str = "Add a guard: a limit on events after the change. If the limit is exceeded, the venue \
+    reverts the change automatically. A change can have four guards. Examples: rejects=100/10s, reject-0x13=5/1s, \
+    collar-cancels=10/1m, trades-through=5/1s or volatility-auctions=3/10m. Options follow after commas: firms=N, \
+    the number of firms that the events must come from (default 3); for=DURATION, how long the guard stays active \
+    (default 24h); warn, to log a warning instead of reverting";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Args)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

@@ -106,8 +106,8 @@ impl LedgerFault {
                  balances fee-account` has the difference (docs/how-to/wrong-ledger.md)"
             }
             Self::Trading => {
-                "the LEDGER DOES NOT ADD UP, and trading continues. Activate the feature corrections_0_5 to suspend it \
-                 (docs/how-to/wrong-ledger.md)"
+                "the LEDGER DOES NOT ADD UP, and trading continues. Activate the feature corrections_0_5 to suspend \
+                 trading (docs/how-to/wrong-ledger.md)"
             }
             Self::Booked => {
                 "the ledger adds up again. The venue is CANCEL-ONLY until `lockstep admin enable --venue` resumes trading"

@@ -126,8 +126,8 @@ impl CommandContext {
         }
         if !last.open && self.schedule.is_over(day.date, self.venue_now_ns()) {
             return Err(views::not_found(format!(
-                "day {} has ended according to the calendar and would close again immediately: set a later day.close_at in \
-                 a file, run `lockstep admin apply`, then open the day",
+                "day {} has ended according to the calendar and would close again immediately: set a later \
+                 day.close_at in a file, run `lockstep admin apply`, then repeat this command",
                 day.date
             )));
         }
@@ -182,8 +182,8 @@ impl CommandContext {
         } else if after.is_left_open() {
             let orders = views::open_order_count(&self.queries).await?;
             format!(
-                "today's close is not applied: according to the file, the open day {date} ended {}, so it would close now, with \
-                 {orders} open orders. It ends {}; use close-day to close it now",
+                "the new closing time is not applied today: according to the file, the open day {date} ended {}, so \
+                 it would close now, with {orders} open orders. It ends {}; use close-day to close it now",
                 at(after.calendar_end_ns()),
                 at(ends)
             )

@@ -143,8 +143,9 @@ impl CommandContext {
         });
         let FirmId(id) = query.await??;
         Some(format!(
-            "the next new firm gets id {id}. If your records have that id or a higher one, define those firms with --id \
-             now, or other customers will get their deposits"
+            "the next new firm gets id {id}. If your own records have firms with that id or a higher one, the venue \
+             has lost them: define them again with --id now. Otherwise new customers get those ids, and the deposits \
+             meant for the lost firms"
         ))
     }
 

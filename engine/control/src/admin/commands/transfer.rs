@@ -186,7 +186,7 @@ impl After {
         };
         let is_final = self.stored.is_some_and(|it| it.state == TransferState::Refused(why));
         let mut remedy = if is_final {
-            format!(". This is final: id {id} never pays, even if the cause has gone, so try again with a new id")
+            format!(". This is final: id {id} never takes effect, even if the cause has gone, so use a new id")
         } else {
             String::new()
         };

@@ -108,9 +108,10 @@ fn collar_fault(machine: &StateMachine, id: InstrumentId) -> Option<&'static str
              `lockstep admin set-reference-price`, or open with an auction",
         ),
         (_, Some(0)) if is_funded => Some("an order of any size can move the price band; set reference_notional_min"),
-        (_, Some(_)) if is_funded && collars.parameters.collar_action == CollarAction::Reject as u8 => {
-            Some("after a gap in the market, orders at its price are rejected; set collar_action = \"reprice\"")
-        }
+        (_, Some(_)) if is_funded && collars.parameters.collar_action == CollarAction::Reject as u8 => Some(
+            "if the market price jumps out of the price band, orders at the new price are rejected; set \
+             collar_action = \"reprice\"",
+        ),
         _ => None,
     }
 }

@@ -305,7 +305,8 @@ pub async fn refusal_text(queries: &EngineQueries, why: Refusal) -> String {
     };
     let remedy = match why {
         Refusal::TradeCapacity => {
-            "If `lockstep journal export` lists the trade, settle it outside the venue. To store more, raise it"
+            "If `lockstep journal export` lists the trade, settle it outside the venue. To keep more trades \
+             breakable, raise it"
         }
         _ => "Raise it",
     };

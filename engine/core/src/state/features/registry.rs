@@ -254,7 +254,8 @@ pub const REGISTRY: [Feature; 27 + cfg!(feature = "future") as usize] = [
     Feature {
         number: LIVE_PRICES,
         name: "live_prices",
-        text: "a finer tick or lower floor applies to a live book; settlements are published; a broken trade is no last price",
+        text: "tick size and price_min can change with open orders; settlements are published; a broken trade is not \
+            the last price",
         release: "0.2.0",
         ..PLAIN
     },

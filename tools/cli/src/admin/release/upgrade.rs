@@ -33,8 +33,8 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-pub(super) const ACTIVATE: &str =
-    "To keep it after a crash or a reboot, change the service's command; the package's `lockstep-release` does that\n";
+pub(super) const ACTIVATE: &str = "To run this binary after a crash or a reboot too, change the service's command; \
+    the package's `lockstep-release` does that\n";
 
 #[derive(Args)]
 pub struct UpgradeArguments {

@@ -316,7 +316,7 @@ fn holder_in(refusal: &ClientError) -> Option<u64> {
 }
 
 fn restart_of(node: u64) -> String {
-    format!("the restart and probation of node {node}")
+    format!("the restart and probation (trial period) of node {node}")
 }
 
 /// `node 1, node 3`

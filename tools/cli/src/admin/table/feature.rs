@@ -41,7 +41,8 @@ fn name_with_rule(f: &FeatureView) -> String {
     f.rule_name.as_ref().map_or_else(|| f.name.clone(), |rule| format!("{} ({})", f.name, escaped(rule)))
 }
 
-pub const CORRECTIONS_REMEDY: &str = "notify participants, then run `lockstep feature activate NAME=on` for each (first read docs/reference/corrections.md)";
+pub const CORRECTIONS_REMEDY: &str = "each of these features fixes known faults. Read \
+    docs/reference/corrections.md, notify participants, then run `lockstep feature activate NAME=on` for each";
 
 /// The corrections of this release that are off. A node of an earlier release does not list them all.
 pub fn corrections_off(features: &[FeatureView]) -> Vec<&'static str> {

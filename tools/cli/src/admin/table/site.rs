@@ -192,7 +192,7 @@ pub fn remedy(problem: &str) -> &'static str {
         MemberView::NO_PROGRESS => "Its log does not advance: check its disk, its event log and the leader's",
         MemberView::LAGGING => "Check the load on its network link and its disk",
         MemberView::SLOW_LINK => "Another voter would commit orders much sooner: run `lockstep cluster transfer`",
-        STALE => "The voters' reports reach it late: check its line (docs/how-to/standby.md#tune-a-long-line)",
+        STALE => "The voters' reports reach it late: check its network link (docs/how-to/standby.md#tune-a-long-line)",
         MemberView::CLOCK_SKEW | MemberView::NO_CLUSTER_TIME => {
             "Correct its time synchronisation (`chronyc tracking` there)"
         }
@@ -201,8 +201,8 @@ pub fn remedy(problem: &str) -> &'static str {
         MemberView::DATA_LOSS | MemberView::TRUNCATED_TAIL => "Leave it connected until it has caught up",
         MemberView::REPAIRING => "Start all nodes; `lockstep cluster status` on that node shows what it waits for",
         MemberView::DIVERGED => {
-            "If it runs another binary than the others (`lockstep feature nodes`), they may be the wrong ones: see \
-             docs/how-to/wrong-release.md. Otherwise keep its journal, and start it"
+            "If it runs another binary than the others (`lockstep feature nodes`), the fault may be in their binary: \
+             see docs/how-to/wrong-release.md. Otherwise keep its journal, and start it"
         }
         MemberView::UNRESOLVED => "Correct DNS, or /etc/hosts on this host",
         MemberView::BEHIND_RETENTION => "See \"A node cannot catch up\" in docs/reference/cluster.md",

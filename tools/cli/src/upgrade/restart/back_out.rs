@@ -69,8 +69,8 @@ pub(super) fn refuse_unfinished(data: &Path, restart: &RestartView) -> Result<()
     // Recovery reports a journal that cannot be read.
     if let Ok(Some(_)) = missing_floor(data, restart) {
         let what = format!(
-            "a back-out was interrupted before its snapshot, which only the binary that is backed out can take. Start that one ({}); \
-             it then starts the previous one itself",
+            "a back-out was interrupted before its snapshot, which only the binary that is backed out can take. \
+             Start that binary ({}); it takes the snapshot, and then starts the previous binary itself",
             escaped(restart.previous_version.as_deref().unwrap_or("unknown"))
         );
         return Err(Fatal::new(ExitCode::Configuration, what));

@@ -137,7 +137,10 @@ impl Probation<'_> {
         if !is_needed {
             return Ok(false);
         }
-        event_log::print(&format!("restart: taking the leadership, on probation for {:?}", self.duration));
+        event_log::print(&format!(
+            "restart: taking the leadership, on probation for {:?}; a failure in that time rolls this binary back",
+            self.duration
+        ));
         let timer = KillTimer::new().map_err(|error| format!("cannot create a timer: {error}"))?;
         let term = self.take_over(&timer)?;
         let begun = Instant::now();

@@ -31,7 +31,9 @@ pub fn restart(restart: &RestartView) -> String {
             format!("the node is prepared to back out to {binary}, {new}, if all other nodes are")
         }
         RestartState::Starting => {
-            format!("replacing {previous} with {binary}, {new}, which must rejoin and pass its probation")
+            format!(
+                "replacing {previous} with {binary}, {new}, which must rejoin and pass its probation (trial period)"
+            )
         }
         RestartState::RollingBack => {
             format!("{binary} failed to start: {reason}; starting {previous} again")

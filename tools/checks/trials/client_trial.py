@@ -152,7 +152,7 @@ class Trial(fix_trial.Trial):
         self.second_logins["command"].runs = 1 << 32
 
     def ouch_password(self, key):
-        """The password that a second instance of the API would derive (tools/web/src/trading/keys.rs)."""
+        """The password that a second instance of the API would derive (tools/servers/web/src/trading/keys.rs)."""
         text = f"lockstep password T{key['key']:<6}{key['passphrase']}"
         mac = hmac.digest((self.directory / "trading.key").read_bytes(), text.encode(), "sha256")
         return "".join(chr(ord("!") + byte % 64) for byte in mac[:10])

@@ -141,7 +141,7 @@ fn third_party_licenses(sh: &Shell) -> Result<String> {
             texts.entry(sh.read_file(file)?).or_default().push(name.clone());
         }
     }
-    for file in license_files(sh, Path::new("tools/monitor/assets"))? {
+    for file in license_files(sh, Path::new("tools/servers/monitor/assets"))? {
         texts.entry(sh.read_file(file)?).or_default().push("the web console".to_owned());
     }
     for (text, users) in texts {

@@ -19,7 +19,7 @@ pub use listeners::Listeners;
 use lockstep_runtime::event_log;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::process::signals;
-use lockstep_translator::login::Gateways;
+use lockstep_server_common::translator::login::Gateways;
 use serde_json::Value;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpListener;

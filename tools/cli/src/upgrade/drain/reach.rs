@@ -3,7 +3,7 @@
 use super::{Directory, Handler, State};
 use lockstep_runtime::event_log;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use lockstep_translator::login::Gateways;
+use lockstep_server_common::translator::login::Gateways;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,7 +5,7 @@
 //! candidate.
 
 use lockstep_api::admin::protocol::RestartView;
-use lockstep_service::state_file;
+use lockstep_server_common::state_file;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 use std::{fs, io};

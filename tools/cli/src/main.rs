@@ -27,7 +27,7 @@ mod upgrade;
 
 use ::lockstep_journal_tools as journal;
 use clap::{CommandFactory, Parser, Subcommand};
-use lockstep_command::{config_file, output, prompt, rule};
+use lockstep_cli_common::{config_file, output, prompt, rule};
 use lockstep_journal_tools::commands::snapshotter;
 use lockstep_runtime::allocation::CountingAllocator;
 use lockstep_runtime::fatal::{ExitCode, Fatal};

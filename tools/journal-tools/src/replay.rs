@@ -13,7 +13,7 @@ use crate::read::progress::Progress;
 use crate::replay::back_out::BackOut;
 use crate::replay::extent::Extent;
 use crate::replay::stream_hash::StreamHashes;
-use lockstep_command::output::print_error;
+use lockstep_cli_common::output::print_error;
 use lockstep_core::StateMachine;
 use lockstep_feed::{Checkpoint, Discard, Feed};
 use lockstep_journal::reader::ReadOptions;

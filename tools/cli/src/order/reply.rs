@@ -1,7 +1,7 @@
 //! The venue's replies to one order, in words and as JSON.
 
 use super::terms::Terms;
-use lockstep_command::reasons::{cancel_reason, reject_reason};
+use lockstep_cli_common::reasons::{cancel_reason, reject_reason};
 use lockstep_record::ouch::{side, tif};
 use lockstep_runtime::fatal::Fatal;
 use lockstep_wire::ouch::Outbound;

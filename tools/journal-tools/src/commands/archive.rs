@@ -12,7 +12,7 @@ use crate::read::walk::{Break, Location, Visitor, walk};
 use crate::replay::extent::Extent;
 use clap::{ArgGroup, Args};
 use lockstep_api::admin::protocol::StatusView;
-use lockstep_command::output::counted;
+use lockstep_cli_common::output::counted;
 use lockstep_journal::archive::retention::Retention;
 use lockstep_journal::archive::{
     Archive, ArchiveEntry, ArchiveError, ArchiveKind, Archiver, LayeredStorage, restore_open_segment,

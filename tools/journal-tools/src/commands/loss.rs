@@ -22,7 +22,7 @@ use crate::replay::extent::Extent;
 use crate::replay::{LogSink, replay};
 use crate::scales::scale_of_record;
 use clap::Args;
-use lockstep_command::output::{counted, print_error};
+use lockstep_cli_common::output::{counted, print_error};
 use lockstep_core::StateMachine;
 use lockstep_feed::order_tracker::OrderTracker;
 use lockstep_journal::{BatchHeader, BatchView};

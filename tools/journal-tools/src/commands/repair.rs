@@ -11,7 +11,7 @@ use crate::read::journal_dir::{self, OpenedJournal};
 use crate::read::log_end;
 use crate::read::walk::{Location, Visitor, walk};
 use clap::Args;
-use lockstep_command::prompt::confirm_effect;
+use lockstep_cli_common::prompt::confirm_effect;
 use lockstep_journal::directory::{AcknowledgementPolicy, JournalDirectory, OpenOptions};
 use lockstep_journal::journal::take_log_buffer;
 use lockstep_journal::log_buffer::ObservedLogBuffer;

@@ -13,7 +13,7 @@ use crate::replay::extent::Extent;
 use crate::replay::start::newest_snapshot;
 use crate::replay::{LogSink, Replayed, replay};
 use crate::scales::scale_of_record;
-use lockstep_command::output::counted;
+use lockstep_cli_common::output::counted;
 use lockstep_core::StateMachine;
 use lockstep_feed::order_tracker::{LiveOrder, OrderTracker};
 use lockstep_journal::recovery::cut_at;

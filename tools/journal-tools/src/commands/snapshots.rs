@@ -301,7 +301,7 @@ fn take_one(arguments: &TakeArguments, out: &mut impl Write) -> Result<(), Failu
             (new.then(|| file.header().clone()), "node")
         }
         None => {
-            let mut report = |line: &str| lockstep_command::output::print_error(line);
+            let mut report = |line: &str| lockstep_cli_common::output::print_error(line);
             let log_buffer = arguments.common.journal.log_buffer.clone();
             let taken = take(&opened.storage, log_buffer, &mut report)?;
             (taken, "this process")

@@ -1,6 +1,6 @@
 //! The words for the letters of the protocols, in text output. JSON keeps the letters.
 
-use lockstep_command::reasons::{cancel_reason, reject_reason};
+use lockstep_cli_common::reasons::{cancel_reason, reject_reason};
 use lockstep_record::Direction;
 use lockstep_record::event::Event;
 use lockstep_record::ouch::{

@@ -1,6 +1,6 @@
 //! Standard output of the journal tools. A broken pipe is not an error.
 
-use lockstep_command::output::printed;
+use lockstep_cli_common::output::printed;
 use lockstep_journal::storage::StorageError;
 use lockstep_pipeline::journal::storage_code;
 use lockstep_runtime::fatal::{ExitCode, Fatal};

@@ -7,7 +7,7 @@ use crate::print::readable::{field, is_market};
 use crate::print::record_line::{fields_text, value_of_feature};
 use lockstep_api::admin::protocol::{FEE_ACCOUNT, IdOrName};
 use lockstep_api::config::values::api_key::KeyMark;
-use lockstep_command::reasons::{cancel_reason, reject_reason};
+use lockstep_cli_common::reasons::{cancel_reason, reject_reason};
 use lockstep_core::{Feature, StateMachine};
 use lockstep_feed::order_tracker::LiveOrder;
 use lockstep_pipeline::timeline;

@@ -17,7 +17,7 @@ use crate::read::journal_dir::ArchiveArguments;
 use crate::replay::extent::Extent;
 use crate::replay::{Replayed, replay};
 use clap::{Args, ValueEnum};
-use lockstep_command::output::write_code;
+use lockstep_cli_common::output::write_code;
 use lockstep_runtime::fatal::ExitCode;
 use selection::Selection;
 use serde_json::{Value, json};

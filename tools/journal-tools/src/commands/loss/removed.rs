@@ -12,7 +12,7 @@ use crate::replay::extent::Extent;
 use crate::replay::replay;
 use crate::replay::start::newest_snapshot;
 use crate::scales::{order_changed_by, scale_of_record};
-use lockstep_command::output::counted;
+use lockstep_cli_common::output::counted;
 use lockstep_feed::order_tracker::OrderTracker;
 use lockstep_journal::archive::{
     Archive, ArchiveKind, LayeredStorage, MANIFEST_NAME, archive_location, is_archive_absent,

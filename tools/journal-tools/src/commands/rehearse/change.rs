@@ -4,7 +4,7 @@ use super::RehearseArguments;
 use crate::print::output::Failure;
 use lockstep_api::admin::protocol::{FeatureValue, Problem};
 use lockstep_api::proposals::instrument_named;
-use lockstep_command::rule::diagnostic;
+use lockstep_cli_common::rule::diagnostic;
 use lockstep_control::admin::{NameReserved, check_in, check_rule_name, feature_in, symbol_of};
 use lockstep_core::{Feature, FeatureState, RULE_SLOTS, RuleRefusal, StateMachine};
 use lockstep_record::InstrumentId;
@@ -63,7 +63,7 @@ impl<'a> Wanted<'a> {
                 Err(Failure::new(ExitCode::CheckFailed, message))
             }
             (Some((name, value)), _) => Ok(Self::Setting { name, value, symbol: arguments.symbol.clone() }),
-            (None, Some(path)) => Ok(Self::RuleFile { path, source: lockstep_command::rule::read(path)? }),
+            (None, Some(path)) => Ok(Self::RuleFile { path, source: lockstep_cli_common::rule::read(path)? }),
             (None, None) => unreachable!("the parser requires one of them"),
         }
     }

@@ -246,7 +246,7 @@ fn the_replay_runs_over_sockets_and_again_on_the_same_day() {
 #[test]
 fn a_real_file_runs_over_sockets() {
     let name = "data/AAPL_2012-06-21_34200000_57600000_message_10_head.csv.xz";
-    let Some(path) = lockstep_testkit::test_data::file(name) else {
+    let Some(path) = lockstep_test_venues::test_data::file(name) else {
         return;
     };
     let symbol = *b"AAPL    ";

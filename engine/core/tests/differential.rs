@@ -15,7 +15,7 @@ use crate::common::signed::FLOORS;
 use crate::common::{Driver, Message, Output, activate, continuous_calendar, risk_bounds, set_protocol_level};
 use lockstep_core::{Feature, REGISTRY};
 use lockstep_record::event::RejectReason;
-use lockstep_testkit_base::sized;
+use lockstep_test_support::sized;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestError, TestRng, TestRunner};

@@ -13,7 +13,7 @@ use lockstep_record::{
     Amount, BatchInfo, Currency, Direction, FirmId, Funding, MatchNumber, OrderReference, PartTag, Price, SessionId,
     TransferTerms,
 };
-use lockstep_testkit_base::sized;
+use lockstep_test_support::sized;
 use lockstep_wire::drop_copy::{self, Report, event};
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;

@@ -2,7 +2,7 @@
 
 use crate::support::harness::{Cluster, host_ip};
 use lockstep_api::config::AgentName;
-use lockstep_testkit_base::thread_allocations;
+use lockstep_test_support::thread_allocations;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -8,7 +8,7 @@ use lockstep_raft::{
     AcknowledgePolicy, Config, HardState, LogEnd, LogEntry, LogIndex, LogState, Membership, Message, NodeId, Outgoing,
     RaftNode, Term,
 };
-use lockstep_testkit_base::thread_allocations;
+use lockstep_test_support::thread_allocations;
 
 const MS: u64 = 1_000_000;
 

@@ -7,7 +7,7 @@ use lockstep_raft::{
     AcknowledgePolicy, Config, HardState, Health, LogEnd, LogEntry, LogIndex, LogState, Membership, Message, NodeId,
     RaftNode, Restriction, Term,
 };
-use lockstep_testkit_base::sized;
+use lockstep_test_support::sized;
 
 const MS: u64 = 1_000_000;
 

@@ -7,7 +7,7 @@ mod released;
 
 use lockstep_random::Random;
 use lockstep_rule::{DEPTH_MAX, Problem, Rule, SIZE_MAX, SOURCE_BYTES_MAX, Schema, Scope, State};
-use lockstep_testkit_base::sized;
+use lockstep_test_support::sized;
 
 fn problem(source: impl AsRef<[u8]>) -> Option<Problem> {
     Rule::check(source.as_ref(), |_| None).err().map(|error| error.problem)

@@ -5,8 +5,8 @@
 
 use lockstep_random::Random;
 use lockstep_rule::{Inputs, Problem, RejectCode, Rule, Scope, Value, Verdict};
-use lockstep_testkit_base::sized;
-use lockstep_testkit_base::thread_allocations;
+use lockstep_test_support::sized;
+use lockstep_test_support::thread_allocations;
 use num_bigint::BigInt;
 use std::collections::BTreeMap;
 

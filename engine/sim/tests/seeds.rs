@@ -1,7 +1,7 @@
 //! Tests of whole runs.
 
 use lockstep_sim::{FaultKind, Run, Scenario, Summary, Trace, simulate};
-use lockstep_testkit_base::sized;
+use lockstep_test_support::sized;
 
 #[track_caller]
 fn run(seed: u64, scenario: &str, ticks: u64) -> Summary {

@@ -4,7 +4,7 @@ use lockstep_journal::directory::{AcknowledgementPolicy, FormatOptions, OpenOpti
 use lockstep_journal::recovery::CommitMode;
 use lockstep_journal::storage::DirectStorage;
 use lockstep_journal::{Journal, LogTail, RING_LENGTH_MIN, SealFields, StartOptions};
-use lockstep_testkit_base::thread_allocations;
+use lockstep_test_support::thread_allocations;
 
 #[test]
 fn append_read_and_write_allocate_nothing() {

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use lockstep_net::probe;
 use lockstep_net::{Close, CloseReason, ConnectionId, Connections, Driver, DriverKind, Handler, Limits, ListenerId};
-use lockstep_testkit_base::process_allocations;
+use lockstep_test_support::process_allocations;
 use lockstep_xdp::{BypassSetup, HostDriver};
 
 /// Echoes whole 16-byte frames. Pauses when the send buffer is full.

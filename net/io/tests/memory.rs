@@ -1,6 +1,6 @@
 //! Tests the in-memory network: its faults, that a run can be repeated, and that it never changes a byte.
 
-use lockstep_testkit_base::sized;
+use lockstep_test_support::sized;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr};

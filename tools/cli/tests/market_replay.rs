@@ -15,8 +15,8 @@ use lockstep_journal::storage::DirectStorage;
 use lockstep_record::event::NullSink;
 use lockstep_runtime::process::signals;
 use lockstep_storage::replay::Replayer;
-use lockstep_testkit::test_data;
-use lockstep_testkit_base::sized;
+use lockstep_test_support::sized;
+use lockstep_test_venues::test_data;
 use std::path::Path;
 use std::process::Command;
 

@@ -29,7 +29,7 @@ fn book_matches_generator_for_many_seeds() {
 /// Compares trades, quantity, hash and final book with the reference generator's output.
 #[test]
 fn book_matches_reference_generator() {
-    let Some(source) = lockstep_testkit::test_data::file("workload/generate.cpp") else {
+    let Some(source) = lockstep_test_venues::test_data::file("workload/generate.cpp") else {
         return;
     };
     let directory = tempfile::tempdir().expect("temporary directory");

@@ -247,7 +247,7 @@ fn reproduces_a_venue_file_without_lanes() {
 
 #[test]
 fn reproduces_the_sample_file() {
-    let Some(path) = lockstep_testkit::test_data::file("data/ritch_example_framed.itch.gz") else {
+    let Some(path) = lockstep_test_venues::test_data::file("data/ritch_example_framed.itch.gz") else {
         return;
     };
     let needs = needs(&path, u64::MAX).expect("valid");

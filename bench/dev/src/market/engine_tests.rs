@@ -6,7 +6,7 @@ use super::rows::LobsterRecording;
 use super::run::run;
 use crate::local::{LocalLimits, LocalVenue};
 use lockstep_client::request::symbol;
-use lockstep_testkit::test_data;
+use lockstep_test_venues::test_data;
 use std::path::Path;
 
 const USERS: [[u8; 6]; 3] = [*b"MAKER ", *b"TAKER ", *b"REVEAL"];

@@ -220,7 +220,7 @@ fn the_real_files_agree_with_a_naive_venue() {
         ("data/AAPL_2012-06-21_34200000_57600000_message_10_head.csv.xz", "AAPL", 950),
     ];
     for (name, ticker, rows_min) in targets {
-        let Some(path) = lockstep_testkit::test_data::file(name) else {
+        let Some(path) = lockstep_test_venues::test_data::file(name) else {
             return;
         };
         let files = LobsterFiles::open(&path).expect("readable files");

@@ -3,7 +3,7 @@
 use crate::common::*;
 use lockstep_core::{Bounds, Capacity, Growth, RiskBounds, balances_bytes, state_bytes};
 use lockstep_record::command::{SetBounds, SetRiskBounds};
-use lockstep_testkit_base::thread_bytes;
+use lockstep_test_support::thread_bytes;
 
 /// The estimate and the real allocation for the eight limits, in the order of their records.
 fn estimated_and_allocated(limits: [u32; 8], has_rule: bool) -> (i64, i64) {

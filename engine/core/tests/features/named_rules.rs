@@ -9,7 +9,7 @@ use lockstep_record::command::{ConfirmFeature, EnterOrder, RetireInstrument};
 use lockstep_record::event::{Control, Delivery, Event, EventSink, NullSink, Refusal, RejectingRule};
 use lockstep_record::{FirmId, Idempotency, InstrumentId, PartTag, Policy};
 use lockstep_rule::Scope;
-use lockstep_testkit_base::{sized, thread_allocations};
+use lockstep_test_support::{sized, thread_allocations};
 
 const SLOTS: [&str; RULE_SLOTS] = ["order_rule", "order_rule_2", "order_rule_3", "order_rule_4"];
 const COUNTS: &str =

@@ -11,7 +11,7 @@ use lockstep_record::command::EnterOrder;
 use lockstep_record::event::{Control, Refusal};
 use lockstep_record::{FirmId, InstrumentId, PartTag};
 use lockstep_rule::{RejectCode, Rule, Schemas, Scope};
-use lockstep_testkit_base::sized;
+use lockstep_test_support::sized;
 use std::collections::BTreeMap;
 
 /// One more than there are slots. The empty name stands for the unnamed rule.

@@ -10,7 +10,7 @@ use lockstep_record::command::{ConfirmFeature, EnterOrder, RetireInstrument, Set
 use lockstep_record::event::{Control, NullSink, Refusal};
 use lockstep_record::{Idempotency, InstrumentId, PartTag, Policy, Price};
 use lockstep_rule::{RejectCode, Scope};
-use lockstep_testkit_base::thread_allocations;
+use lockstep_test_support::thread_allocations;
 
 const COUNTER: &str = "state count: number = 0
 reject restricted if quantity > 100

@@ -570,7 +570,7 @@ fn attack(rules: Rules, seeds: u64) -> Observer {
 
 #[test]
 fn two_firms_can_neither_rob_nor_freeze_a_thin_pair() {
-    let seeds = lockstep_testkit_base::sized(24, 2_000);
+    let seeds = lockstep_test_support::sized(24, 2_000);
     let collars = [PartTag::STATIC_COLLAR, PartTag::DYNAMIC_COLLAR, PartTag::STATIC_COLLAR];
     for (action, collar) in ["P", "V", "R"].into_iter().zip(collars) {
         let Observer { violations, reached, .. } = attack(Rules { release: 5, action, collar }, seeds);

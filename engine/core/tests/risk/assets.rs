@@ -9,7 +9,7 @@ use lockstep_record::batch::BatchKind;
 use lockstep_record::command::{AccountQuery, SetBounds};
 use lockstep_record::event::Refusal;
 use lockstep_record::{Amount, FirmId, PartTag};
-use lockstep_testkit_base::thread_bytes;
+use lockstep_test_support::thread_bytes;
 
 fn features() -> [Command; 3] {
     ["funds", "corrections_0_3", "corrections_0_4"].map(|name| activate(name, 1))

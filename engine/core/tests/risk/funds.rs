@@ -8,7 +8,7 @@ use lockstep_record::batch::BatchKind;
 use lockstep_record::command::{EnterOrder, Transfer};
 use lockstep_record::event::{CancelReason, Control, NullSink, Refusal};
 use lockstep_record::{Amount, FirmId, PartTag, TransferTerms};
-use lockstep_testkit_base::thread_allocations;
+use lockstep_test_support::thread_allocations;
 use proptest::prelude::*;
 
 fn amount(text: &str) -> Amount {

@@ -386,7 +386,7 @@ fn search(preset: Preset, plans: u64) -> BTreeMap<Harm, (u64, Plan)> {
 #[test]
 fn a_few_dollars_cannot_spoil_a_market() {
     let _alone = run_exclusively();
-    let worst = search(Preset::Current, lockstep_testkit_base::sized(PLANS, 50 * PLANS));
+    let worst = search(Preset::Current, lockstep_test_support::sized(PLANS, 50 * PLANS));
     for (harm, (amount, plan)) in &worst {
         assert!(*amount <= harm.tolerated(), "{harm:?} is {amount}: {plan:?}");
     }

@@ -5,7 +5,7 @@ use crate::support::rules::{ENABLE, apply, define, order};
 use crate::support::snapshots::stop_with_snapshot;
 use lockstep_api::admin::protocol::{Outcome, Request};
 use lockstep_random::Random;
-use lockstep_testkit_base::sized;
+use lockstep_test_support::sized;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -9,7 +9,7 @@ use lockstep_api::config::AgentName;
 use lockstep_net::Link;
 use lockstep_runtime::counters::CounterId;
 use lockstep_runtime::platform::Platform;
-use lockstep_testkit_base::sized;
+use lockstep_test_support::sized;
 use serde_json::{Value, json};
 use std::time::Duration;
 

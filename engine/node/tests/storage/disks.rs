@@ -11,7 +11,7 @@ use lockstep_api::admin::protocol::{MemberView, NodeRole, Outcome};
 use lockstep_api::config::{AcknowledgementPolicy, AgentName, JOURNAL_DIRECTORY};
 use lockstep_journal::segment::segment_name;
 use lockstep_journal::storage::{MemoryStorage, Storage};
-use lockstep_testkit_base::sized;
+use lockstep_test_support::sized;
 use std::time::Duration;
 
 /// Where a bit flips: in the last byte of the log, or where the next batch would begin.

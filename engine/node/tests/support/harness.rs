@@ -16,7 +16,7 @@ use lockstep_pipeline::status::{FinalState, Status};
 use lockstep_runtime::counters::{CounterId, CountersView, read_counter};
 use lockstep_runtime::fatal::Fatal;
 use lockstep_runtime::platform::{Platform, SimulatedMachine};
-use lockstep_testkit_base::sized;
+use lockstep_test_support::sized;
 use serde_json::Value;
 use std::any::Any;
 use std::cell::RefCell;

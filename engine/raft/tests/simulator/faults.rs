@@ -3,7 +3,7 @@
 use crate::node::{MS, US};
 use crate::world::{Mutant, Network, World};
 use lockstep_raft::{AcknowledgePolicy, Health, MembershipChange, NodeId};
-use lockstep_testkit_base::sized;
+use lockstep_test_support::sized;
 
 /// After the last fault, the cluster must commit within this time, and all members must catch up
 /// within the same time again.

@@ -5,7 +5,7 @@ use crate::node::{Disk, MS};
 use crate::world::{Mutant, World};
 use lockstep_raft::message::{Body, HeartbeatReply, NodeState};
 use lockstep_raft::{AcknowledgePolicy, Health, LogIndex, MembershipChange, Message, NodeId, Role, Term};
-use lockstep_testkit_base::sized;
+use lockstep_test_support::sized;
 
 const DURABLE: AcknowledgePolicy = AcknowledgePolicy::Durable;
 const REPLICATED: AcknowledgePolicy = AcknowledgePolicy::Replicated;

@@ -272,7 +272,7 @@ mod tests {
     use super::*;
     use crate::plan::scenario::Scenario;
     use crate::trace::Trace;
-    use lockstep_testkit_base::thread_bytes;
+    use lockstep_test_support::thread_bytes;
 
     /// The heap memory of a node that has run for this many days: what its death frees.
     fn heap_bytes_after(days: u32) -> i64 {

@@ -1,5 +1,5 @@
 //! Runs the test executables that do more with `LOCKSTEP_LONG=1`: those with a source file that uses
-//! `lockstep_testkit_base::sized`. Also runs those that have property tests, with fresh seeds.
+//! `lockstep_test_support::sized`. Also runs those that have property tests, with fresh seeds.
 
 use crate::budget::Budget;
 use crate::cargo::{Executable, dev_tests, sim_executable};
@@ -74,10 +74,10 @@ fn is_of_engine(tests: &Executable) -> bool {
 
 /// The test executables that have a source file which uses `sized`.
 fn find(sh: &Shell) -> Result<Vec<Executable>> {
-    let users = cmd!(sh, "cargo tree --locked --workspace --edges normal --invert lockstep-testkit-base").read()?;
+    let users = cmd!(sh, "cargo tree --locked --workspace --edges normal --invert lockstep-test-support").read()?;
     ensure!(
         users.lines().count() == 1,
-        "lockstep-testkit-base may only be a dev-dependency, because no library is searched for `sized`:\n{users}"
+        "lockstep-test-support may only be a dev-dependency, because no library is searched for `sized`:\n{users}"
     );
     with_source(sh, uses_sized)
 }
@@ -101,5 +101,5 @@ fn sources(sh: &Shell, executable: &Executable) -> Result<Vec<PathBuf>> {
 }
 
 fn uses_sized(source: &str) -> bool {
-    source.lines().any(|line| line.trim_start().starts_with("use lockstep_testkit_base") && line.contains("sized"))
+    source.lines().any(|line| line.trim_start().starts_with("use lockstep_test_support") && line.contains("sized"))
 }

@@ -26,8 +26,8 @@ type Crate = (&'static str, &'static str, &'static str);
 /// From the bottom up. `*` allows every crate in an earlier row.
 #[rustfmt::skip]
 const CRATES: &[Crate] = &[
-    ("journal/testkit-base",     "lockstep-testkit-base",    ""),
-    ("journal/random",           "lockstep-random",          ""),
+    ("tools/checks/test-support", "lockstep-test-support",    ""),
+    ("engine/random",            "lockstep-random",          ""),
     ("journal/record",           "lockstep-record",          ""),
     ("journal/log",              "lockstep-journal",         "random"),
     ("net/wire",                 "lockstep-wire",            "record"),
@@ -53,7 +53,7 @@ const CRATES: &[Crate] = &[
     ("engine/gateway-process",   "lockstep-gateway-process", "*"),
     ("engine/sim",               "lockstep-sim",             "*"),
     ("bench/harness",            "lockstep-harness",         "*"),
-    ("bench/testkit",            "lockstep-testkit",         "*"),
+    ("tools/checks/test-venues", "lockstep-test-venues",     "*"),
     ("bench/suite",              "lockstep-bench",           "*"),
     ("bench/cli",                "lockstep-bench-cli",       "*"),
     ("bench/dev",                "lockstep-dev",             "*"),
@@ -109,7 +109,7 @@ fn crate_dependencies_follow_the_architecture() {
         assert_eq!(manifest["package"]["name"].as_str(), Some(*name), "{directory}");
         for kind in ["dependencies", "dev-dependencies", "build-dependencies"] {
             for dependency in dependencies(&manifest, kind) {
-                let is_for_any_test = dependency == "lockstep-testkit-base";
+                let is_for_any_test = dependency == "lockstep-test-support";
                 if kind == "dev-dependencies" && (is_for_any_test || UPWARD_IN_TESTS.contains(&(*name, &*dependency))) {
                     continue;
                 }
@@ -129,8 +129,8 @@ fn crate_dependencies_follow_the_architecture() {
 #[test]
 fn only_tests_use_the_test_kit() {
     for (directory, name, _) in members() {
-        let has_it = dependencies(&manifest(directory), "dependencies").iter().any(|it| it == "lockstep-testkit");
-        assert!(!has_it, "{name} depends on lockstep-testkit outside its tests");
+        let has_it = dependencies(&manifest(directory), "dependencies").iter().any(|it| it == "lockstep-test-venues");
+        assert!(!has_it, "{name} depends on lockstep-test-venues outside its tests");
     }
 }
 
@@ -495,7 +495,7 @@ const UNSAFE_MODULES: &[&str] = &[
     "journal/log/src/storage/lane.rs",
     "journal/log/src/storage/sigbus.rs",
     "journal/log/src/storage/uring.rs",
-    "journal/testkit-base/src/lib.rs",
+    "tools/checks/test-support/src/lib.rs",
     "net/io/src/connection/pool.rs",
     "net/io/src/drivers/uring/mod.rs",
     "net/io/src/drivers/uring/ring.rs",

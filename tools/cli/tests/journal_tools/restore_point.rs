@@ -15,7 +15,7 @@ use lockstep_record::batch::BatchKind;
 use lockstep_record::codes::{entry_state, scope};
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
 use lockstep_record::{Amount, PartTag};
-use lockstep_testkit_base::sized;
+use lockstep_test_support::sized;
 use serde_json::Value;
 use std::collections::HashSet;
 use std::fs;

@@ -18,4 +18,4 @@ mod tutorial;
 mod upgrades;
 
 use lockstep_harness::{audit, flow};
-use lockstep_testkit::{cluster, venue};
+use lockstep_test_venues::{cluster, venue};

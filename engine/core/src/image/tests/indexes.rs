@@ -3,7 +3,7 @@
 use super::*;
 use crate::state::features::registry::{Feature, QUANTITY_MAX, RULES};
 use crate::state::risk::rates::Rates;
-use lockstep_testkit_base::thread_scans;
+use lockstep_test_support::thread_scans;
 
 /// Regression: each definition searched all firms or sessions for its name, so an import of 10,000 customers stopped
 /// matching for 30 s.

@@ -78,7 +78,7 @@ impl Firms {
     /// Defined firms by ascending id.
     pub fn defined(&self) -> impl Iterator<Item = (FirmId, [u8; 4])> + '_ {
         #[cfg(test)]
-        lockstep_testkit_base::count_scan();
+        lockstep_test_support::count_scan();
         let codes = self.codes.iter().zip(0..);
         codes.filter(|(code, _)| **code != BLANK_FIRM).map(|(code, id)| (FirmId(id), *code))
     }

@@ -296,7 +296,7 @@ impl Instruments {
     /// Locates of the defined instruments, in ascending order.
     pub fn defined(&self) -> impl Iterator<Item = Locate> + '_ {
         #[cfg(test)]
-        lockstep_testkit_base::count_scan();
+        lockstep_test_support::count_scan();
         let table = self.table.iter().zip(0..);
         table.filter(|(instrument, _)| instrument.is_defined()).map(|(_, id)| Locate(id))
     }
@@ -304,7 +304,7 @@ impl Instruments {
     /// The highest locate plus one.
     pub fn id_end(&self) -> u32 {
         #[cfg(test)]
-        lockstep_testkit_base::count_scan();
+        lockstep_test_support::count_scan();
         self.table.len() as u32
     }
 }

@@ -331,7 +331,7 @@ impl Sessions {
     /// Ids of the defined sessions, in ascending order.
     pub fn defined(&self) -> impl Iterator<Item = SessionId> + '_ {
         #[cfg(test)]
-        lockstep_testkit_base::count_scan();
+        lockstep_test_support::count_scan();
         let table = self.table.iter().zip(0..);
         table.filter(|(session, _)| session.defined).map(|(_, id)| SessionId(id))
     }
@@ -339,7 +339,7 @@ impl Sessions {
     /// The highest id plus one.
     pub fn id_end(&self) -> u32 {
         #[cfg(test)]
-        lockstep_testkit_base::count_scan();
+        lockstep_test_support::count_scan();
         self.table.len() as u32
     }
 

@@ -11,7 +11,7 @@ use lockstep_fix::testing::{Client, connect};
 use lockstep_harness::process::free_addresses;
 use lockstep_record::Side;
 use lockstep_runtime::counters::CounterId;
-use lockstep_testkit::gateway::GatewayDir;
+use lockstep_test_venues::gateway::GatewayDir;
 use lockstep_wire::soup::{Login, RETAINED_SESSIONS};
 use rustix::net::{AddressFamily, SocketType};
 use std::fs;

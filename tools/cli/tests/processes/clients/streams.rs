@@ -8,7 +8,7 @@ use crate::support::raw::{Packet, Raw, Witness, bid, cancel, login_packet, packe
 use crate::support::wait::wait_until;
 use crate::venue::{VenueDir, VenueOptions};
 use lockstep_runtime::counters::CounterId;
-use lockstep_testkit_base::sized;
+use lockstep_test_support::sized;
 use lockstep_wire::soup::Login;
 use std::net::SocketAddr;
 

@@ -10,7 +10,7 @@ use crate::support::wait::wait_until;
 use lockstep_api::admin::frame::FrameReader;
 use lockstep_record::Side;
 use lockstep_runtime::counters::CounterId;
-use lockstep_testkit::gateway::GatewayDir;
+use lockstep_test_venues::gateway::GatewayDir;
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::os::unix::fs::PermissionsExt;

@@ -17,7 +17,7 @@ use lockstep_journal::directory::read_meta;
 use lockstep_journal::storage::DirectStorage;
 use lockstep_runtime::counters::CountersView;
 use lockstep_runtime::health::{Health, NodeState};
-use lockstep_testkit::gateway::GatewayDir;
+use lockstep_test_venues::gateway::GatewayDir;
 use std::fs;
 use std::process::{Command, Stdio};
 

@@ -14,7 +14,7 @@ use crate::support::wait::{TIMEOUT, wait_for, wait_until};
 use lockstep_api::admin::protocol::ClusterView;
 use lockstep_harness::child::{Running, WithDeadline};
 use lockstep_harness::process::free_addresses;
-use lockstep_testkit_base::sized;
+use lockstep_test_support::sized;
 use lockstep_wire::soup::Login;
 use serde_json::Value;
 use std::collections::BTreeMap;

@@ -7,7 +7,7 @@ use crate::venue::{VenueDir, VenueOptions, format};
 use lockstep_harness::process::{Ended, VenueProcess};
 use lockstep_harness::time_zone::noon_zone;
 use lockstep_runtime::counters::{CounterId, read_counter};
-use lockstep_testkit_base::sized;
+use lockstep_test_support::sized;
 use lockstep_wire::soup::Login;
 use std::path::{Path, PathBuf};
 use std::process::Command;

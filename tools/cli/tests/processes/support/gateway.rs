@@ -7,7 +7,7 @@ use crate::support::wait::{wait_for, wait_until};
 use crate::venue::{VenueDir, VenueOptions};
 use lockstep_harness::process::VenueProcess;
 use lockstep_record::event::RejectReason;
-use lockstep_testkit::gateway::GatewayDir;
+use lockstep_test_venues::gateway::GatewayDir;
 use lockstep_wire::ouch::Outbound;
 use lockstep_wire::soup::Login;
 use std::net::SocketAddr;

@@ -9,7 +9,7 @@ use lockstep_harness::child::{Running, WithDeadline};
 use lockstep_harness::process::{VenueProcess, free_addresses};
 use lockstep_runtime::counters::is_in_use;
 use lockstep_runtime::process::signals;
-use lockstep_testkit::gateway::GatewayDir;
+use lockstep_test_venues::gateway::GatewayDir;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;

@@ -7,7 +7,7 @@ use crate::support::raw::{Raw, bid, cancel, packet};
 use crate::support::wait::wait_until;
 use crate::venue::{VenueDir, VenueOptions};
 use lockstep_runtime::counters::CounterId;
-use lockstep_testkit_base::sized;
+use lockstep_test_support::sized;
 use serde_json::Value;
 
 pub const SNAPSHOTS: &str = "[[thread]]\nidle = \"park\"\nagents = [\"snapshot\"]";

@@ -15,7 +15,7 @@ use lockstep_harness::child::{Running, WithDeadline};
 use lockstep_harness::process::VenueProcess;
 use lockstep_runtime::counters::CounterId;
 use lockstep_runtime::process::signals;
-use lockstep_testkit::gateway::GatewayDir;
+use lockstep_test_venues::gateway::GatewayDir;
 use serde_json::Value;
 use std::path::Path;
 use std::process::Command;

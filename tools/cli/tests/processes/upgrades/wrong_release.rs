@@ -21,7 +21,7 @@ use lockstep_harness::child::{Running, WithDeadline};
 use lockstep_journal::snapshot;
 use lockstep_journal::storage::DirectStorage;
 use lockstep_runtime::process::signals;
-use lockstep_testkit::gateway::GatewayDir;
+use lockstep_test_venues::gateway::GatewayDir;
 use lockstep_wire::ouch::Outbound;
 use std::path::Path;
 use std::process::Command;

@@ -16,7 +16,7 @@ use crate::support::fixture::{LAYOUT, TWO_THREADS, plan};
 use crate::support::process::from_environment;
 use crate::venue::VenueOptions;
 use lockstep_harness::random::Random;
-use lockstep_testkit_base::sized;
+use lockstep_test_support::sized;
 use runs::Termination::{BetweenDays, Load, LogOut, Login, Shutdown, StartUp, Stop, StopBetweenDays};
 use runs::{KillLoop, Termination};
 use std::sync::{Mutex, PoisonError};

@@ -1,7 +1,7 @@
 //! Support for the tests of every crate: the sizes of nightly runs, and a global allocator that counts allocations.
 //!
 //! Calling one of the functions below links this crate and thereby installs the allocator. It is separate from
-//! `lockstep-testkit` so that the tests of low-level crates do not have to build the whole node.
+//! `lockstep-test-venues` so that the tests of low-level crates do not have to build the whole node.
 #![allow(unsafe_code)]
 
 use std::alloc::{GlobalAlloc, Layout, System};

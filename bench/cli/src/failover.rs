@@ -10,8 +10,7 @@ mod rolling;
 
 use anyhow::{Result, anyhow, bail, ensure};
 use clap::{Args, ValueEnum};
-use lockstep_api::admin::protocol::{Command, TransferLeadership, TransferView};
-use lockstep_api::config::Config;
+use lockstep_admin_api::protocol::{Command, TransferLeadership, TransferView};
 use lockstep_bench::load::stream::Market;
 use lockstep_bench::measure::latency::{Latency, Summary};
 use lockstep_bench::measure::setting::Setting;
@@ -21,6 +20,7 @@ use lockstep_bench::runner::options::DirArgs;
 use lockstep_bench::runner::table::{cells, decimal, report_table};
 use lockstep_bench::runner::{Report, Target, progress};
 use lockstep_client::Price;
+use lockstep_config::Config;
 use lockstep_harness::reconnect::{ReconnectError, ReconnectingClients};
 use lockstep_runtime::counters::CounterId;
 use lockstep_runtime::process::signals;

@@ -1,8 +1,8 @@
 //! An operator's procedures for a standby.
 
 use crate::process::VenueError;
-use lockstep_api::admin::client::{AdminClient, ClientError};
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::client::{AdminClient, ClientError};
+use lockstep_admin_api::protocol::{
     AcceptedLoss, AddNode, ChangeState, ClusterView, Command, CommandResult, MembershipChange, PromoteNode,
     PromotionView, Scope, SwitchSite, SwitchView,
 };

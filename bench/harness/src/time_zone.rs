@@ -22,8 +22,8 @@ fn noon_zone_at(unix_s: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::noon_zone_at;
-    use lockstep_api::config::DayConfig;
-    use lockstep_api::day::day_at;
+    use lockstep_config::DayConfig;
+    use lockstep_config::venue_day::day_at;
 
     /// Regression: a test or a demo that began just before midnight UTC lost its orders and sessions at the close.
     #[test]

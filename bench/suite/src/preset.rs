@@ -12,7 +12,7 @@ pub use service::Service;
 
 use crate::runner::file_error;
 use anyhow::{Context, Result, bail, ensure};
-use lockstep_api::admin::protocol::{ChangeState, JoinView};
+use lockstep_admin_api::protocol::{ChangeState, JoinView};
 use lockstep_harness::child::WithDeadline;
 use lockstep_harness::process::{START_MAX, free_addresses};
 use lockstep_harness::standby;

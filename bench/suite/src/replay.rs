@@ -17,7 +17,7 @@ use anyhow::{Result, ensure};
 use builder::{BuildOptions, JournalBuilder};
 use clap::Args;
 use flow::Flow;
-use lockstep_api::config::{Config, JOURNAL_DIRECTORY};
+use lockstep_config::{Config, JOURNAL_DIRECTORY};
 use lockstep_core::StateMachine;
 use lockstep_harness::model::options::LIVE_ORDERS_MAX;
 use lockstep_journal::LogTail;

@@ -12,7 +12,7 @@ use crate::replica::removed;
 use crate::replication::catch_up::read_file;
 use crate::startup::{listen_address, peers};
 use crate::transport::{self, Callbacks, LinkCounters, LocalKeys, PeerEvent, Peers};
-use lockstep_api::config::{Config, HostPort};
+use lockstep_config::{Config, HostPort};
 use lockstep_journal::directory::{HardStateLoad, NodeStart};
 use lockstep_journal::repair::FileServer;
 use lockstep_journal::storage::Storage;

@@ -6,7 +6,7 @@
 //! **Invariant:** a message has at most one fragment in flight, so it never queues much data in front of a heartbeat.
 
 use crate::protocol::control::{AdminFragment, AdminKind};
-use lockstep_api::admin::frame::{REQUEST_LENGTH_MAX, RESPONSE_LENGTH_MAX};
+use lockstep_admin_api::frame::{REQUEST_LENGTH_MAX, RESPONSE_LENGTH_MAX};
 use lockstep_raft::NodeId;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 

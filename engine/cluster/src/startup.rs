@@ -15,7 +15,7 @@ use crate::replica::parts::{AdminLink, Fencing, Host, MembershipState, Persisten
 use crate::replication::catch_up::CatchUpReader;
 use crate::replication::hard_state::{HardStateWriter, PersistentState};
 use crate::transport::{LinkCounters, LocalKeys};
-use lockstep_api::config::{Config, HostPort};
+use lockstep_config::{Config, HostPort};
 use lockstep_journal::directory::{self, AcknowledgementPolicy, JournalMeta, LOSS_TERM_NEXT, NodeStart};
 use lockstep_journal::reader::{JournalReader, ReadError, ReadOptions, oldest_index};
 use lockstep_journal::seal::SealKey;

@@ -1,7 +1,7 @@
 //! Passes commands to the control worker without the admin socket, for tests and the simulator.
 
 use crate::admin::{Call, CommandContext, Ticket};
-use lockstep_api::admin::protocol::{Command, Declaration, Outcome, Problem, ProblemCode, Request};
+use lockstep_admin_api::protocol::{Command, Declaration, Outcome, Problem, ProblemCode, Request};
 use std::collections::VecDeque;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard};

@@ -6,8 +6,8 @@
 //! the same result, and what an operator has disabled stays disabled. The remaining space is for
 //! cancels and their responses.
 
-use lockstep_api::config::definition::record;
-use lockstep_api::config::{Config, DiskConfig, FEED_DIRECTORY};
+use lockstep_config::definition::record;
+use lockstep_config::{Config, DiskConfig, FEED_DIRECTORY};
 use lockstep_journal::LogBuffer;
 use lockstep_journal::segment::segment_number;
 use lockstep_journal::storage::{DiskSpace, Storage};

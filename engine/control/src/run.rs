@@ -6,7 +6,7 @@
 use crate::admin::submit::Submitter;
 use crate::admin::{AdminServer, CommandContext};
 pub use crate::commands::Commands;
-use lockstep_api::proposals::OPERATOR;
+use lockstep_config::proposals::OPERATOR;
 use lockstep_journal::storage::Storage;
 use lockstep_pipeline::poison::{Skip, skip_record};
 use lockstep_record::{LogIndex, Term};

@@ -1,8 +1,8 @@
 //! Opens, rolls and closes trading days by the calendar, and closes a day when an operator has requested it.
 
-use lockstep_api::config::definition::record;
-use lockstep_api::config::{AfterOutage, DayConfig, DayOpening};
-use lockstep_api::day::{self, VenueDay};
+use lockstep_config::definition::record;
+use lockstep_config::venue_day::{self, VenueDay};
+use lockstep_config::{AfterOutage, DayConfig, DayOpening};
 use lockstep_record::PartTag;
 use lockstep_record::command::DayClose;
 use lockstep_runtime::platform::SharedPlatform;
@@ -106,7 +106,7 @@ impl Schedule {
             return;
         }
         let is_automatic = self.config.opening == DayOpening::Automatic;
-        let next = || day::next_break_ns(&self.config, now_ns).filter(|_| is_automatic);
+        let next = || venue_day::next_break_ns(&self.config, now_ns).filter(|_| is_automatic);
         let until_ns = until_ns.or_else(next);
         self.left_open = Some(LeftOpen { until_ns });
     }
@@ -190,7 +190,7 @@ impl Schedule {
 
     /// When the open day will be closed: at the announced time, or by the calendar if that is earlier.
     pub fn closes_at_ns(&self) -> Option<u64> {
-        let day = day::venue_day(&self.config, self.open_date?);
+        let day = venue_day::venue_day(&self.config, self.open_date?);
         let announced = self.announced.as_ref().map(|close| close.at_ns);
         let usual = match self.left_open {
             Some(left) => left.until_ns,
@@ -208,11 +208,11 @@ impl Schedule {
         if self.open_date.is_some() || self.config.opening != DayOpening::Automatic {
             return None;
         }
-        let dates = day::dates_from(day::day_at(&self.config, now_ns)?.date);
+        let dates = venue_day::dates_from(venue_day::day_at(&self.config, now_ns)?.date);
         let mut days = dates
             .take(SEARCHED_DATES)
-            .filter(|date| *date > self.last_date && day::is_trading_day(&self.config, *date))
-            .filter_map(|date| day::venue_day(&self.config, date));
+            .filter(|date| *date > self.last_date && venue_day::is_trading_day(&self.config, *date))
+            .filter_map(|date| venue_day::venue_day(&self.config, date));
         days.find(|day| now_ns < day.ends_ns).map(|day| day.opens_ns.max(now_ns))
     }
 
@@ -260,10 +260,10 @@ impl Schedule {
     fn next(&self, now_ns: u64) -> Option<Due> {
         let automatic = self.config.opening == DayOpening::Automatic;
         if self.open_date.is_none() {
-            let day = day::day_at(&self.config, now_ns)?;
+            let day = venue_day::day_at(&self.config, now_ns)?;
             let is_due = day.opens_ns <= now_ns && now_ns < day.ends_ns;
             let is_new = day.date > self.last_date;
-            let opens = automatic && is_due && is_new && day::is_trading_day(&self.config, day.date);
+            let opens = automatic && is_due && is_new && venue_day::is_trading_day(&self.config, day.date);
             return opens.then_some(Due::Open(day));
         }
         let announced = self.announced.as_ref();
@@ -272,7 +272,7 @@ impl Schedule {
         }
         if self.config.never_closes() {
             // After an outage of several days, one roll leads to the current date.
-            let day = day::day_at(&self.config, now_ns)?;
+            let day = venue_day::day_at(&self.config, now_ns)?;
             return (day.date > self.last_date).then_some(Due::Roll(day));
         }
         let is_over = self.end_ns().is_some_and(|at| now_ns >= at);
@@ -287,8 +287,8 @@ impl Schedule {
     /// In a venue that never closes, refuses a date more than one day after the calendar's. Such a day would last for
     /// days without a roll, and its ITCH timestamps could wrap.
     pub fn check_not_far_ahead(&self, date: u32, now_ns: u64) -> Result<(), DateError> {
-        let today = day::day_at(&self.config, now_ns).filter(|_| self.config.never_closes());
-        match today.and_then(|today| day::dates_from(today.date).nth(1)) {
+        let today = venue_day::day_at(&self.config, now_ns).filter(|_| self.config.never_closes());
+        match today.and_then(|today| venue_day::dates_from(today.date).nth(1)) {
             Some(latest) if date > latest => Err(DateError::FarAhead { date, latest }),
             _ => Ok(()),
         }
@@ -296,18 +296,18 @@ impl Schedule {
 
     /// The records that open a day. Its times come first, because schedules begin with the opening.
     pub fn opening(&self, day: &VenueDay, parts: &[(PartTag, Vec<u8>)], identity: &str) -> [Vec<u8>; 2] {
-        let parts = [day::random_seed(&self.platform), parts.to_vec()].concat();
-        [day.times_record(identity), record(&day::day_open(day), &parts, identity)]
+        let parts = [venue_day::random_seed(&self.platform), parts.to_vec()].concat();
+        [day.times_record(identity), record(&venue_day::day_open(day), &parts, identity)]
     }
 
     /// The record that rolls the open day to `day`.
     pub fn roll(&self, day: &VenueDay, parts: &[(PartTag, Vec<u8>)], identity: &str) -> Vec<u8> {
-        let parts = [day::random_seed(&self.platform), day.time_parts(), parts.to_vec()].concat();
-        record(&day::day_roll(day), &parts, identity)
+        let parts = [venue_day::random_seed(&self.platform), day.time_parts(), parts.to_vec()].concat();
+        record(&venue_day::day_roll(day), &parts, identity)
     }
 
     fn calendar_end_of(&self, date: u32) -> Option<u64> {
-        let day = day::venue_day(&self.config, date)?;
+        let day = venue_day::venue_day(&self.config, date)?;
         match self.config.opening {
             DayOpening::Automatic => Some(day.ends_ns),
             DayOpening::Operator if self.config.never_closes() => Some(day.ends_ns),

@@ -11,7 +11,7 @@ mod names;
 mod turn;
 mod watch;
 
-use lockstep_api::config::{GatewayConfig, Idle};
+use lockstep_config::{GatewayConfig, Idle};
 use lockstep_gateway::{Relay, Settings};
 use lockstep_net::{Driver, Limits, Waker};
 use lockstep_node::health::HealthReporter;

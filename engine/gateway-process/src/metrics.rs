@@ -4,7 +4,7 @@
 //! the process begins to serve, so readers see a locked file at every moment of a handover, and never that of a failed
 //! successor.
 
-use lockstep_api::config::{GatewayConfig, GatewayName};
+use lockstep_config::{GatewayConfig, GatewayName};
 use lockstep_gateway::{Gauges, Relay, Stats};
 use lockstep_node::setup_fatal;
 use lockstep_runtime::counters::{Counter, CounterId as Id, Counters, StagedFile, is_in_use, remove_orphans};

@@ -1,7 +1,7 @@
 //! Resolves the host names of the nodes for the relay, on a worker thread.
 
-use lockstep_api::config::HostPort;
 use lockstep_cluster::address::resolver::Names;
+use lockstep_config::HostPort;
 use lockstep_gateway::Relay;
 use lockstep_net::Waker;
 use lockstep_runtime::platform::SharedPlatform;

@@ -4,7 +4,7 @@
 //! A gateway's host has no admin socket, so this asks the nodes' order ports, with the gateway's key.
 
 use crate::watch::Watch;
-use lockstep_api::config::HostPort;
+use lockstep_config::HostPort;
 use lockstep_gateway::{NODES_MAX, Settings};
 use lockstep_runtime::notation::escaped;
 use lockstep_runtime::platform::ThisMachine;

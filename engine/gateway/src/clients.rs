@@ -5,7 +5,7 @@ use crate::clock::{Backlog, Clock};
 use crate::context::Context;
 use crate::requests::Requests;
 use crate::state::{ClientState, ImportError};
-use lockstep_api::config::SPARE_CONNECTIONS;
+use lockstep_config::SPARE_CONNECTIONS;
 use lockstep_net::{Close, ConnectionId, Connections, Driver, NetError};
 use lockstep_order_entry::eviction::first_to_evict;
 use std::collections::{BTreeMap, VecDeque};

@@ -1,7 +1,7 @@
 //! What a relay is configured with, and the driver limits that follow from it.
 
-pub use lockstep_api::config::REQUEST_BUFFER_BYTES_MIN;
-use lockstep_api::config::{AddressRange, SPARE_CONNECTIONS};
+pub use lockstep_config::REQUEST_BUFFER_BYTES_MIN;
+use lockstep_config::{AddressRange, SPARE_CONNECTIONS};
 use lockstep_net::Limits;
 use lockstep_pipeline::secrets::gateway_keys::GatewayKey;
 use lockstep_runtime::host_port::HostPort;

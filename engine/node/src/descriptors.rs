@@ -5,7 +5,7 @@
 //! low, it serves fewer connections or refuses to start: an excess connection can be closed, but
 //! failing to open a journal or stream file is fatal.
 
-use lockstep_api::config::{Config, SPARE_CONNECTIONS};
+use lockstep_config::{Config, SPARE_CONNECTIONS};
 use lockstep_publisher::{server, store};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_storage::streams::OPEN_READERS_MAX;

@@ -1,6 +1,6 @@
 //! Checks that this host can use the addresses of `[feed]`, before a node writes anything.
 
-use lockstep_api::config::{Config, journal_directory};
+use lockstep_config::{Config, journal_directory};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_net::{Endpoint, ReservedAddress};
 use lockstep_order_entry::{Network, Sockets};

@@ -2,7 +2,7 @@
 //!
 //! They cost the order path nothing, and stay current while one of its threads is stuck.
 
-use lockstep_api::config::Config;
+use lockstep_config::Config;
 use lockstep_journal::LogBuffer;
 use lockstep_pipeline::status::Status;
 use lockstep_runtime::counters::{Counter, CounterId, Counters};

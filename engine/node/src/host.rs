@@ -3,7 +3,7 @@
 
 use crate::stage::MakeAgent;
 use crate::stage::{Stage, run_cycle};
-use lockstep_api::config::{AgentName, Idle, ThreadConfig};
+use lockstep_config::{AgentName, Idle, ThreadConfig};
 use lockstep_net::{WaitSet, Waker};
 use lockstep_runtime::agent::{Now, Stop};
 use lockstep_runtime::fatal::Fatal;

@@ -41,7 +41,7 @@ use crate::pipeline::{Parts, Pipeline, WorkerParts};
 use crate::repair::{Repaired, RepairingNode};
 use crate::stage::MakeAgent;
 use crate::write_back::WriteBackWorker;
-use lockstep_api::config::{AgentName, Config, SPARE_CONNECTIONS, ThreadConfig, counters_file, journal_directory};
+use lockstep_config::{AgentName, Config, SPARE_CONNECTIONS, ThreadConfig, counters_file, journal_directory};
 use lockstep_control::admin::{AdminServer, Restarter};
 use lockstep_journal::directory::{self, FormatOptions};
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
@@ -431,7 +431,7 @@ fn recover_and_repair(
             Err(failure) if failure.missing.is_none() => return Err(failure.fatal),
             Err(failure) => failure,
         };
-        let default = Some(lockstep_api::config::default_archive_directory(config)).filter(|path| path.exists());
+        let default = Some(lockstep_config::default_archive_directory(config)).filter(|path| path.exists());
         let archive = config.archive.directory.clone().or(default);
         let archive = archive.as_deref().map(DirectStorage::at);
         let mut node = RepairingNode::new(config, parts, data, archive, (failure, repaired), counters)?;

@@ -3,7 +3,7 @@
 //!
 //! A node adds order entry to it. Benchmarks use the same path and write to the rings directly.
 
-use lockstep_api::config::{AcknowledgementPolicy, Config};
+use lockstep_config::{AcknowledgementPolicy, Config};
 use lockstep_core::StateMachine;
 use lockstep_journal::directory::JournalMeta;
 use lockstep_journal::segment::SegmentPreparer;
@@ -111,7 +111,7 @@ impl<S: Storage> OrderPath<S> {
         let policy = config.acknowledge.policy;
         status.set_may_defer_writes(policy != AcknowledgementPolicy::Durable);
         if log.member.is_none() && policy == AcknowledgementPolicy::Durable {
-            status.set_durability(lockstep_api::admin::protocol::Durability::Disk);
+            status.set_durability(lockstep_admin_api::protocol::Durability::Disk);
         }
         let batch_limits = BatchLimits {
             records_max: config.journal.batch_records_max,

@@ -5,8 +5,8 @@
 //! that may be the true one is accepted once enough copies have been asked for more (decisions 0108 and 0126).
 
 use crate::pipeline::Parts;
-use lockstep_api::config::{Config, JOURNAL_DIRECTORY};
 use lockstep_cluster::FileExchange;
+use lockstep_config::{Config, JOURNAL_DIRECTORY};
 use lockstep_journal::OpenError;
 use lockstep_journal::archive::is_archive_absent;
 use lockstep_journal::directory::{HardStateError, LOCK_NAME, read_meta};

@@ -2,10 +2,10 @@
 
 use crate::path::LogAccess;
 use crate::stage::MakeAgent;
-use lockstep_api::config::Config;
 use lockstep_cluster::keys::ClusterKeys;
 use lockstep_cluster::startup::{self, LogEnds, LogFiles, Prepared, SharedParts};
 use lockstep_cluster::{AdminRequester, DriverObserver, Replica};
+use lockstep_config::Config;
 use lockstep_journal::storage::Storage;
 use lockstep_order_entry::Network;
 use lockstep_pipeline::consensus_agent::ConsensusParts;

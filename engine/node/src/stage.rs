@@ -1,7 +1,7 @@
 //! An agent and its position in the shutdown order, which is the same for threaded and stepped
 //! nodes.
 
-use lockstep_api::config::AgentName;
+use lockstep_config::AgentName;
 use lockstep_runtime::agent::{Agent, Now, Stop};
 use lockstep_runtime::fatal::Fatal;
 

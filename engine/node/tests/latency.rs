@@ -3,7 +3,7 @@
 use crate::support::client::Client;
 use crate::support::environment::STEP;
 use crate::support::harness::{Cluster, Node};
-use lockstep_api::config::{AcknowledgementPolicy, AgentName, Config};
+use lockstep_config::{AcknowledgementPolicy, AgentName, Config};
 use lockstep_net::Link;
 use lockstep_pipeline::status::batch_times::TIMED_BATCHES_MAX;
 use lockstep_runtime::counters::histogram::Distribution;

@@ -1,7 +1,7 @@
 //! Consensus does nothing on the path of a lone order that could be done later, or not at all.
 
 use crate::support::harness::{Cluster, host_ip};
-use lockstep_api::config::AgentName;
+use lockstep_config::AgentName;
 use lockstep_test_support::thread_allocations;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};

@@ -1,7 +1,7 @@
 //! A killed process's connections close at once, even if another process still holds them.
 
 use crate::support::environment::config_text;
-use lockstep_api::config::{Config, journal_directory};
+use lockstep_config::{Config, journal_directory};
 use lockstep_journal::directory::LOCK_NAME;
 use lockstep_journal::storage::{DirectStorage, Storage};
 use lockstep_node::refuse_second_start;

@@ -3,8 +3,8 @@
 
 use crate::support::client::Client;
 use crate::support::environment::{Environment, STEP, TEN_O_CLOCK_NS, config_text, formatted};
-use lockstep_api::admin::protocol::{Command, Outcome, Reply};
-use lockstep_api::config::Config;
+use lockstep_admin_api::protocol::{Command, Outcome, Reply};
+use lockstep_config::Config;
 use lockstep_journal::storage::MemoryStorage;
 use lockstep_net::MemoryNetwork;
 use lockstep_node::repair::Repaired;

@@ -4,7 +4,7 @@
 
 use crate::support::client::Client;
 use crate::support::harness::{Cluster, Node};
-use lockstep_api::config::{AcknowledgementPolicy, AgentName, Idle, ThreadConfig};
+use lockstep_config::{AcknowledgementPolicy, AgentName, Idle, ThreadConfig};
 use lockstep_net::{Interests, Waker};
 use lockstep_runtime::counters::CounterId;
 use std::os::fd::AsRawFd;

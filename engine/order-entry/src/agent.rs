@@ -2,7 +2,7 @@
 //! that uses it.
 
 use super::{Network, OrderEntry, Out, StreamSource};
-use lockstep_api::config::AgentName;
+use lockstep_config::AgentName;
 use lockstep_net::{Close, CloseReason, ConnectionId, Connections, Driver, Handler, Limits, ListenerId, WaitSet};
 use lockstep_pipeline::status::Status;
 use lockstep_record::{Sequence, SessionId};

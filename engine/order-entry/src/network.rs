@@ -1,6 +1,6 @@
 //! The source of a node's connections: the host's sockets, or an in-memory network.
 
-use lockstep_api::config::{AgentName, BypassChoice, Config, DriverChoice, GatewayConfig, NetworkConfig};
+use lockstep_config::{AgentName, BypassChoice, Config, DriverChoice, GatewayConfig, NetworkConfig};
 use lockstep_net::{
     BypassLabel, DatagramSocket, Driver, DriverKind, Endpoint, Limits, MemoryDriver, MemoryNetwork, NetError,
     ReservedAddress,

@@ -10,7 +10,7 @@ mod turns;
 use super::*;
 use crate::passwords::tests::on_threads;
 use crate::passwords::{Credential, LoginCache, Passwords, VerifierParts};
-use lockstep_api::config::{HashCost, StreamsConfig, hash_password};
+use lockstep_config::{HashCost, StreamsConfig, hash_password};
 use lockstep_pipeline::egress;
 use lockstep_pipeline::secrets::gateway_keys::GatewayKeys;
 use lockstep_record::event::{ConnectionEnd, Control, LoginRejectReason};

@@ -3,7 +3,7 @@
 //! The caller reports appended and persisted batches. [`Solo`] implements the trait for a
 //! standalone node, `lockstep_cluster` for a node of a cluster.
 
-use lockstep_api::config::AcknowledgementPolicy;
+use lockstep_config::AcknowledgementPolicy;
 use lockstep_journal::BatchView;
 use lockstep_net::WaitSet;
 use lockstep_record::Term;

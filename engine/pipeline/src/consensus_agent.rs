@@ -5,7 +5,7 @@ use crate::leadership::{Lead, Leadership};
 use crate::sequencer::{BatchLog, BatchSeal, LogTail};
 use crate::status::Status;
 use crate::suspension::PendingHalts;
-use lockstep_api::config::AgentName;
+use lockstep_config::AgentName;
 use lockstep_journal::{Appender, LogBuffer, LogBufferReader, LogPosition, SealFields};
 use lockstep_net::WaitSet;
 use lockstep_record::batch::BatchKind;

@@ -3,7 +3,7 @@
 pub mod segments;
 
 use crate::status::Status;
-use lockstep_api::config::AgentName;
+use lockstep_config::AgentName;
 use lockstep_journal::directory::{DirectoryError, HardStateError};
 use lockstep_journal::journal::OpenError;
 use lockstep_journal::reader::ReadError;

@@ -5,8 +5,8 @@
 //! keys that never complete, so a later record may replace them. The state machine stores their fingerprints.
 
 use crate::timeline::IDENTITY;
-use lockstep_api::admin::protocol::LedgerFault;
-use lockstep_api::config::definition::{add_key, record};
+use lockstep_admin_api::protocol::LedgerFault;
+use lockstep_config::definition::{add_key, record};
 use lockstep_core::{EntryState, SUSPENDED_KEY, SUSPENSION_ENDED_KEY, StateMachine, halted_key};
 use lockstep_journal::BatchView;
 use lockstep_record::batch::BatchKind;

@@ -5,7 +5,7 @@
 //! recovered state. That state is the same for two restores of one backup, and has no trace of the
 //! lost data.
 
-use lockstep_api::admin::protocol::StatusView;
+use lockstep_admin_api::protocol::StatusView;
 use lockstep_record::FIRST_NUMBER_MAX;
 use lockstep_record::command::StartTimeline;
 use lockstep_record::session_name::TIMELINE_MAX;

@@ -7,7 +7,7 @@
 //! lasts only as long as the credential against which it was verified.
 
 use crate::server::{Authenticator, Verdict};
-use lockstep_api::config::LoginsConfig;
+use lockstep_config::LoginsConfig;
 use lockstep_feed::StreamId;
 use lockstep_net::ConnectionId;
 use lockstep_order_entry::passwords::{self, Finding, Passwords, Request, Verifier, VerifierParts};

@@ -2,7 +2,7 @@
 //!
 //! None of them waits for another: a lock here is held only to move a value.
 
-use lockstep_api::config::AgentName;
+use lockstep_config::AgentName;
 use lockstep_net::Waker;
 use lockstep_pipeline::status::Status;
 use lockstep_wire::soup::{FRAME_HEADER_LENGTH, encode_sequenced_header};

@@ -7,9 +7,9 @@ use crate::plan::fault::FaultKind;
 use crate::random::Random;
 use crate::release::Installed;
 use crate::venue;
-use lockstep_api::config::{AgentName, Config, JOURNAL_DIRECTORY};
 use lockstep_cluster::address;
 use lockstep_cluster::keys::ClusterKeys;
+use lockstep_config::{AgentName, Config, JOURNAL_DIRECTORY};
 use lockstep_journal::directory::{self, FormatOptions, HardState, HardStateLoad, StoredMembership, read_meta};
 use lockstep_journal::storage::{Fault, FaultHit, FaultPlan, FaultyStorage, MemoryStorage, Storage};
 use lockstep_journal::{ClusterId, JournalId, TimelineId};
@@ -243,7 +243,7 @@ impl Machine {
             let previous = std::mem::replace(&mut cluster.node, node);
             cluster.previous_node = Some(previous).filter(|it| ![0, node].contains(it));
             cluster.join =
-                Some(lockstep_api::config::ClusterIds { cluster_id: meta.cluster_id, timeline_id: meta.timeline_id });
+                Some(lockstep_config::ClusterIds { cluster_id: meta.cluster_id, timeline_id: meta.timeline_id });
         })
     }
 
@@ -661,7 +661,7 @@ fn new_wait(before_ns: u64, after_ns: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_api::config::AcknowledgementPolicy;
+    use lockstep_config::AcknowledgementPolicy;
     use lockstep_pipeline::poison::skip_record;
     use lockstep_record::{Record, Sequence};
 

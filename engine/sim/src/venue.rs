@@ -1,10 +1,10 @@
 //! The simulated venue. It is small, so that starts are fast and most orders match.
 
-use lockstep_api::config::{
+use lockstep_cluster::keys::Keyring;
+use lockstep_config::{
     AcknowledgementPolicy, CloseAt, ClusterConfig, ClusterNode, Config, DayConfig, DayOpening, FeedConfig, FirmConfig,
     TimeOfDay,
 };
-use lockstep_cluster::keys::Keyring;
 use lockstep_journal::seal::SealKey;
 use lockstep_pipeline::secrets::gateway_keys::GatewayKey;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};

@@ -34,7 +34,7 @@ use crate::release::some_release;
 use crate::trace::Trace;
 use crate::venue;
 pub use finish::SERVES_WITHIN;
-use lockstep_api::config::{AcknowledgementPolicy, AfterOutage, Config};
+use lockstep_config::{AcknowledgementPolicy, AfterOutage, Config};
 use lockstep_net::MemoryNetwork;
 use lockstep_node::stepped::SteppedNode;
 use lockstep_runtime::fatal::{ExitCode, Fatal};

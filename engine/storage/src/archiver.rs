@@ -8,7 +8,7 @@
 use super::drill::Drill;
 use crate::snapshot::{Backoff, RollSnapshots};
 use crate::streams::{StreamDay, awaits_seal, day_directories};
-use lockstep_api::config::{ARCHIVE_DIRECTORY, Config, default_archive_directory, journal_directory};
+use lockstep_config::{ARCHIVE_DIRECTORY, Config, default_archive_directory, journal_directory};
 use lockstep_journal::archive::retention::Retention;
 use lockstep_journal::archive::{
     Archive, ArchiveError, Archiver, MANIFEST_NAME, archive_location, set_archive_location,

@@ -1,7 +1,7 @@
 //! The stream agent: stores each session's sequenced messages of the day, as they were sent.
 //! Commits never wait for it. It also publishes the checksum of all streams after each batch.
 
-use lockstep_api::config::AgentName;
+use lockstep_config::AgentName;
 use lockstep_journal::stream::StreamDay;
 use lockstep_pipeline::egress::{self, TAG_CONTROL, TAG_MESSAGE, TAG_SCAN};
 use lockstep_pipeline::poison::mark;

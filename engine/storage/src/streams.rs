@@ -20,7 +20,7 @@ pub use retained::StreamCursor;
 pub use retention::{awaits_seal, date_count, day_bytes, days as day_directories};
 
 use crate::stream_agent::{LiveStore, StreamStore};
-use lockstep_api::config::{STREAM_DIRECTORY, StreamsConfig};
+use lockstep_config::{STREAM_DIRECTORY, StreamsConfig};
 use lockstep_journal::BootId;
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError, WriteMode, exists};
 use lockstep_journal::stream::{

@@ -5,7 +5,7 @@
 
 use crate::output::print_error;
 use clap::Args;
-use lockstep_api::config::{AdminConfig, Config, GatewayConfig};
+use lockstep_config::{AdminConfig, Config, GatewayConfig};
 use lockstep_runtime::counters::counters_path;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::escaped;

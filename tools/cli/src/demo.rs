@@ -16,7 +16,7 @@ mod stay;
 mod upgrade;
 
 use clap::Args;
-use lockstep_api::admin::client::ClientError;
+use lockstep_admin_api::client::ClientError;
 use lockstep_bench::preset::{Preset, SMALL, Service};
 use lockstep_bench::runner::options::remove_run_dir;
 use lockstep_harness::audit::{self, AuditError, Replayed};

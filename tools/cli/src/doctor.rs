@@ -29,7 +29,7 @@ use clap::Args;
 use cluster::ClusterPlan;
 use finding::{Finding, Status};
 use host::Host;
-use lockstep_api::config::{AgentName, BypassChoice, Config, DiskConfig, Idle, JournalConfig};
+use lockstep_config::{AgentName, BypassChoice, Config, DiskConfig, Idle, JournalConfig};
 use lockstep_control::disk_space::Levels;
 use lockstep_node::descriptors::Requirement;
 use lockstep_node::feed::{Ports, check_addresses};
@@ -157,12 +157,12 @@ pub fn run(arguments: &DoctorArguments) -> Result<(), Fatal> {
 }
 
 fn is_running(config: &Config) -> bool {
-    CountersView::open(&lockstep_api::config::counters_file(config)).is_ok_and(|view| view.health().state().is_some())
+    CountersView::open(&lockstep_config::counters_file(config)).is_ok_and(|view| view.health().state().is_some())
 }
 
 /// `None` unless the node runs, and has not completed its start.
 fn check_startup(config: &Config) -> Option<Finding> {
-    let startup = crate::admin::connection::startup::Startup::read(&lockstep_api::config::counters_file(config))?;
+    let startup = crate::admin::connection::startup::Startup::read(&lockstep_config::counters_file(config))?;
     let finding = if startup.is_waiting { Finding::fail } else { Finding::warn };
     Some(finding("node", startup.reason, startup.remedy))
 }

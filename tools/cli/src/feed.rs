@@ -3,8 +3,8 @@
 use crate::upgrade::drain::command::{self, StatusArguments, UpgradeArguments};
 use crate::upgrade::drain::{self, Directory, Handler, Listeners, Service};
 use clap::{Args, Subcommand};
-use lockstep_api::config::values::units::{Bytes, Unit};
 use lockstep_client::feed::Start;
+use lockstep_config::values::units::{Bytes, Unit};
 use lockstep_runtime::address_list::AddressList;
 use lockstep_runtime::event_log::{self, LogConfig};
 use lockstep_runtime::fatal::{ExitCode, Fatal};

@@ -7,7 +7,7 @@ use crate::setup::written::{Content, Written};
 use crate::setup::{self, gateways, system, trading, tuned};
 use crate::tuning::host::Host;
 use clap::{Args, ValueEnum};
-use lockstep_api::config::Config;
+use lockstep_config::Config;
 use lockstep_record::PARTITION_MAX;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 

@@ -2,7 +2,7 @@
 
 use crate::config_file::ConfigFile;
 use clap::Args;
-use lockstep_api::config::{Config, GatewayConfig, HostPort, MonitorConfig, counters_file};
+use lockstep_config::{Config, GatewayConfig, HostPort, MonitorConfig, counters_file};
 use lockstep_monitor::{Monitor, Sources};
 use lockstep_runtime::event_log::{self, LogConfig};
 use lockstep_runtime::fatal::{ExitCode, Fatal};

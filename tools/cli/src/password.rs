@@ -1,6 +1,6 @@
 //! Reads a session's password from the operator, and hashes it for `lockstep admin hash-password`.
 
-use lockstep_api::config::{HashCost, hash_password};
+use lockstep_config::{HashCost, hash_password};
 use lockstep_journal::random_id;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_wire::soup::Password;

@@ -4,8 +4,7 @@ use crate::config_file::{ConfigFile, load_node};
 use crate::setup::join::{JoinArguments, configure};
 use crate::upgrade::restart::{Launch, NodeRestarter};
 use clap::Args;
-use lockstep_api::config;
-use lockstep_api::config::Config;
+use lockstep_config::Config;
 use lockstep_control::admin::AdminServer;
 use lockstep_journal::storage::DirectStorage;
 use lockstep_node::{Node, NodeOptions, feed};
@@ -159,7 +158,7 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
     }
     // From here on only the logging thread writes to standard output and standard error.
     event_log::start(&config.log)?;
-    let _ = JOURNAL.set(config::journal_directory(&config));
+    let _ = JOURNAL.set(lockstep_config::journal_directory(&config));
     abort_on_panic();
     event_log::print(&format!("configuration {file}"));
     if let Some(warning) = config.redirect_warning() {

@@ -30,7 +30,7 @@ struct Venue {
 }
 
 fn hashed(password: &str) -> String {
-    use lockstep_api::config::{HashCost, hash_password};
+    use lockstep_config::{HashCost, hash_password};
     let password = lockstep_wire::soup::Password::new(password).unwrap();
     hash_password(&password, HashCost::CHEAP).unwrap()
 }

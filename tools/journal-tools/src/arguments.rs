@@ -3,9 +3,9 @@
 use crate::print::output::Failure;
 use crate::read::journal_dir::{self, ArchiveArguments, OpenedJournal};
 use clap::Args;
-use lockstep_api::config::{JOURNAL_DIRECTORY, journal_directory};
 use lockstep_cli_common::config_file::ConfigFile;
 use lockstep_cli_common::output::announce_target;
+use lockstep_config::{JOURNAL_DIRECTORY, journal_directory};
 use lockstep_runtime::fatal::Fatal;
 use std::path::{Path, PathBuf, absolute};
 

@@ -327,7 +327,7 @@ pub fn key(record: &Record<'_>, number: u32) -> OrderKey {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_api::config::definition::record;
+    use lockstep_config::definition::record;
     use lockstep_record::command::RevertFeature;
 
     /// Regression: the kinds were listed by hand, so `--symbol` omitted the feature changes of an instrument.

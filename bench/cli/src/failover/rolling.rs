@@ -5,7 +5,7 @@
 
 use super::{FailoverArgs, LOGIN_TIME_MAX, NODES, TIMEOUT};
 use anyhow::{Context, Result, ensure};
-use lockstep_api::admin::protocol::{Command as Admin, TransferLeadership};
+use lockstep_admin_api::protocol::{Command as Admin, TransferLeadership};
 use lockstep_bench::measure::latency::Latency;
 use lockstep_bench::preset::Preset;
 use lockstep_bench::runner::progress;

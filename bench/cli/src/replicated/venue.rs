@@ -2,10 +2,10 @@
 
 use super::{Policy, ReplicatedArgs, Route, SESSIONS};
 use anyhow::{Context, Result};
-use lockstep_api::config::Config;
 use lockstep_bench::load::options::{LoadOptions, Pace};
 use lockstep_bench::preset::{HIGH_RATE_LIMIT, Load, PATIENT, Preset, SMALL, wait_for};
 use lockstep_bench::runner::file_error;
+use lockstep_config::Config;
 use lockstep_harness::process::VenueProcess;
 use lockstep_runtime::counters::histogram::CELLS;
 use lockstep_runtime::counters::{CounterId, CountersView, STAGES};

@@ -1,8 +1,8 @@
 //! Three nodes of the continuous preset, stepped on one thread.
 
 use anyhow::{Result, anyhow, bail};
-use lockstep_api::admin::protocol::{Outcome, Request};
-use lockstep_api::config::{AgentName, Config, JOURNAL_DIRECTORY};
+use lockstep_admin_api::protocol::{Outcome, Request};
+use lockstep_config::{AgentName, Config, JOURNAL_DIRECTORY};
 use lockstep_journal::directory::{self, FormatOptions};
 use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::{MemoryStorage, Storage};

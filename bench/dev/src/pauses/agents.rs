@@ -4,7 +4,7 @@ use super::connections::Connections;
 use super::control::{self, ControlEnds};
 use super::thread_time::thread_time_ns;
 use anyhow::{Result, anyhow, bail, ensure};
-use lockstep_api::config::Config;
+use lockstep_config::Config;
 use lockstep_control::admin::CommandContext;
 use lockstep_control::disk_space::SpaceMonitor;
 use lockstep_journal::LogBuffer;

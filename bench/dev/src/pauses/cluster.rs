@@ -5,7 +5,7 @@ use super::thread_time::thread_time_ns;
 use crate::path::clients::{Clients, SATURATED};
 use crate::path::cluster::Cluster;
 use anyhow::{Result, ensure};
-use lockstep_api::config::AgentName;
+use lockstep_config::AgentName;
 use lockstep_runtime::counters::CounterId;
 use std::cell::RefCell;
 use std::rc::Rc;

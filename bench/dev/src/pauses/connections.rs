@@ -2,7 +2,7 @@
 //! only delivers.
 
 use anyhow::Result;
-use lockstep_api::config::Config;
+use lockstep_config::Config;
 use lockstep_journal::storage::{DirectStorage, MemoryStorage};
 use lockstep_net::ConnectionId;
 use lockstep_order_entry::passwords::{LoginCache, Passwords, Verifier, VerifierParts};

@@ -1,6 +1,6 @@
 //! The control worker's handlers without its loop, so that only the cases open and close days.
 
-use lockstep_api::config::Config;
+use lockstep_config::Config;
 use lockstep_control::admin::socket::command_log::{REFUSALS_BURST, REFUSALS_PERIOD_NS};
 use lockstep_control::admin::submit::Submitter;
 use lockstep_control::admin::{BypassControl, CommandContext, Followed, Restarts};

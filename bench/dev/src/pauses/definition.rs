@@ -6,7 +6,7 @@ use super::order::{BROKER, DEEP, MAKER, Order, REFERENCE_PRICE, TAKER, firm_code
 use super::size::Size;
 use super::venue::{GRACE, OPERATOR, Venue};
 use anyhow::{Context, Result, anyhow};
-use lockstep_api::config::definition::{InstrumentDefinition, SelfTradeMode, SessionDefinition, padded, record};
+use lockstep_config::definition::{InstrumentDefinition, SelfTradeMode, SessionDefinition, padded, record};
 use lockstep_record::codes::{after_outage, day_opening};
 use lockstep_record::command::{DefineFirm, SetBounds, SetCalendar, SetFirmDefaults, SetReferencePrice, SetRiskBounds};
 use lockstep_record::{Amount, Currency, Direction, FirmId, PartTag, TransferTerms};

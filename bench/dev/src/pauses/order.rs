@@ -1,6 +1,6 @@
 //! The orders of the cases, and the names in them.
 
-use lockstep_api::config::definition::padded;
+use lockstep_config::definition::padded;
 use lockstep_record::PartTag;
 use lockstep_record::command::EnterOrder;
 use lockstep_record::ouch::{capacity, cross, display, flag, side, tif};

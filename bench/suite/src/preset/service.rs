@@ -3,8 +3,8 @@
 use super::run;
 use crate::runner::file_error;
 use anyhow::{Context, Result};
-use lockstep_api::admin::client::AdminClient;
-use lockstep_api::config::{Config, GatewayConfig, JOURNAL_DIRECTORY};
+use lockstep_admin_api::client::AdminClient;
+use lockstep_config::{Config, GatewayConfig, JOURNAL_DIRECTORY};
 use lockstep_harness::process::{Ended, START_MAX, STOP_MAX, VenueProcess};
 use lockstep_journal::log_buffer;
 use lockstep_runtime::counters::{CounterId, CountersView, counters_path, is_in_use, read_counter};

@@ -2,8 +2,8 @@
 
 use anyhow::{Result, anyhow};
 use clap::Args;
-use lockstep_api::config::ValueError;
-use lockstep_api::config::values::units::{Bytes, Unit};
+use lockstep_config::ValueError;
+use lockstep_config::values::units::{Bytes, Unit};
 use lockstep_harness::process::create_run_dir;
 use lockstep_order_entry::passwords::LoginCacheFile;
 use lockstep_runtime::notation::{self, NotationError};

@@ -7,7 +7,7 @@ pub mod file;
 pub mod resolver;
 
 use crate::protocol::address::{AddressFragment, Reassembly};
-use lockstep_api::config::{ClusterConfig, ClusterNode, HostPort};
+use lockstep_config::{ClusterConfig, ClusterNode, HostPort};
 use lockstep_pipeline::status::Status;
 use lockstep_pipeline::status::addresses::{Addresses, NodeAddress};
 use lockstep_raft::NodeId;

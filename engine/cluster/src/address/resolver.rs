@@ -3,7 +3,7 @@
 //! **Invariant:** a failed lookup keeps the previous result, so an outage of DNS never separates two running nodes.
 
 use crate::mailbox::{self, Requester, Responder};
-use lockstep_api::config::HostPort;
+use lockstep_config::HostPort;
 use lockstep_net::Waker;
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::platform::SharedPlatform;

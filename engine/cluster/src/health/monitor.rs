@@ -14,7 +14,7 @@ use crate::protocol::control::{ControlMessage, LogReport};
 use crate::replication::log::ReplicatedLog;
 use crate::transport::{PeerEvent, Peers};
 use jiff::Timestamp;
-use lockstep_api::admin::protocol::ClusterView;
+use lockstep_admin_api::protocol::ClusterView;
 use lockstep_journal::directory::{Acknowledged, NodeIds, PeerJournals};
 use lockstep_net::Connections;
 use lockstep_pipeline::status::Status;

@@ -1,7 +1,7 @@
 //! The membership of a new cluster, and the check that keeps a cluster's journal from starting as a single node.
 
 use crate::protocol::members;
-use lockstep_api::config::{AcknowledgementPolicy, Config, JOURNAL_DIRECTORY};
+use lockstep_config::{AcknowledgementPolicy, Config, JOURNAL_DIRECTORY};
 use lockstep_journal::directory::{HardStateLoad, read_meta};
 use lockstep_journal::storage::Storage;
 use lockstep_raft::{Membership, MembershipChange, NodeId};

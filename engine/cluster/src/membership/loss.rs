@@ -4,7 +4,7 @@ use crate::health::cluster_time::TimeStep;
 use crate::health::monitor::HealthMonitor;
 use crate::protocol::control::LogReport;
 use crate::replication::log::ReplicatedLog;
-use lockstep_api::admin::protocol::AcceptedLoss;
+use lockstep_admin_api::protocol::AcceptedLoss;
 use lockstep_raft::{NodeId, NodeSet, RaftNode};
 use thiserror::Error;
 

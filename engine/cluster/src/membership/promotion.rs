@@ -12,7 +12,7 @@ use crate::protocol::control::LogReport;
 use crate::protocol::members;
 use crate::replication::log::ReplicatedLog;
 use crate::transport::probe::Contact;
-use lockstep_api::admin::protocol::AcceptedLoss;
+use lockstep_admin_api::protocol::AcceptedLoss;
 use lockstep_raft::{Membership, NodeId, NodeSet};
 use lockstep_record::PartTag;
 use lockstep_runtime::agent::Now;

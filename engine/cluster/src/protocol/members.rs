@@ -2,7 +2,7 @@
 //!
 //! A batch of the kind `Membership` has one record, which only consensus reads. It takes effect when it is committed.
 
-use lockstep_api::config::definition::record;
+use lockstep_config::definition::record;
 use lockstep_journal::directory::{NodeIds, StoredMembership};
 use lockstep_raft::{AcknowledgePolicy, Membership, NodeId, NodeSet};
 use lockstep_record::batch::BatchKind;

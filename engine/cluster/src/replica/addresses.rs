@@ -5,7 +5,7 @@ use crate::protocol::address::{self, AddressFragment};
 use crate::protocol::control::ControlMessage;
 use crate::protocol::members;
 use crate::transport::probe::Contact;
-use lockstep_api::config::HostPort;
+use lockstep_config::HostPort;
 use lockstep_net::Driver;
 use lockstep_pipeline::status::addresses::NodeAddress;
 use lockstep_raft::NodeId;

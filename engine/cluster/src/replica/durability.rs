@@ -6,8 +6,8 @@
 
 use super::Replica;
 use crate::PeerReport;
-use lockstep_api::admin::protocol::Durability;
-use lockstep_api::config::AgentName;
+use lockstep_admin_api::protocol::Durability;
+use lockstep_config::AgentName;
 use lockstep_net::Driver;
 use lockstep_pipeline::consensus::LogEnd;
 use lockstep_raft::{AcknowledgePolicy, LogIndex, Term};

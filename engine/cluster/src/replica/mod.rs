@@ -24,7 +24,7 @@ use crate::replication::log::ReplicatedLog;
 use crate::replication::outbox;
 use crate::replication::window::Window;
 use crate::transport::{self, Callbacks, Peers};
-use lockstep_api::config::AgentName;
+use lockstep_config::AgentName;
 use lockstep_journal::BatchView;
 use lockstep_net::{Driver, WaitSet};
 use lockstep_pipeline::consensus::{Consensus, LogEnd, LogEntry};

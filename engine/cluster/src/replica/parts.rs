@@ -12,7 +12,7 @@ use crate::mailbox::{Requester, Responder};
 use crate::replication::catch_up::{ReadRequest, ReadResponse};
 use crate::replication::hard_state::{PersistentState, WriteResult};
 use crate::transport::{self, LinkCounters, LocalKeys};
-use lockstep_api::config::AgentName;
+use lockstep_config::AgentName;
 use lockstep_journal::directory::Acknowledged;
 use lockstep_journal::directory::{JournalMeta, StoredMembership};
 use lockstep_journal::{Follower, LogTail};

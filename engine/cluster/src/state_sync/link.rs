@@ -8,7 +8,7 @@ use crate::protocol::channel::Channel;
 use crate::protocol::control::{ChunkHeader, ControlMessage};
 use crate::protocol::frame::Content;
 use crate::replication::catch_up::checksum;
-use lockstep_api::config::HostPort;
+use lockstep_config::HostPort;
 use lockstep_journal::directory::{Acknowledged, NodeStart};
 use lockstep_journal::state_sync::{ChunkPosition, TransferProgress};
 use lockstep_raft::NodeId;

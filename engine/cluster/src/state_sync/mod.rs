@@ -17,7 +17,7 @@ use crate::protocol::control::ChunkHeader;
 use crate::protocol::members;
 use crate::replication::outbox::CHUNKS_IN_FLIGHT_MAX;
 use link::{Link, LocalNode, Refusal, SharedProgress};
-use lockstep_api::config::{Config, HostPort, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
+use lockstep_config::{Config, HostPort, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_journal::directory::{LOCK_NAME, NodeStart, read_meta};
 use lockstep_journal::state_sync::{Chunk, ChunkPosition, StateSyncError, StateSyncReceiver, is_unfinished};
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError};

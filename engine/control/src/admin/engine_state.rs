@@ -1,8 +1,8 @@
 //! Reads definitions from the running engine, with one small query per entry.
 
 use super::views;
-use lockstep_api::config::definition::{InstrumentDefinition, SessionDefinition};
-use lockstep_api::proposals::{InstrumentIds, Table, VenueState};
+use lockstep_config::definition::{InstrumentDefinition, SessionDefinition};
+use lockstep_config::proposals::{InstrumentIds, Table, VenueState};
 use lockstep_core::{Features, Limits, Rates, StateMachine};
 use lockstep_pipeline::queries::EngineQueries;
 use lockstep_record::command::DefineFirm;

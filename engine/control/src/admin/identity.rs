@@ -3,8 +3,8 @@
 //! The name is venue-wide: the two-operator rule compares only the name. The rest describes the node that received the
 //! command.
 
-use lockstep_api::admin::protocol::NOTE_LENGTH_MAX;
-use lockstep_api::config::{AdminConfig, Config, is_operator_name};
+use lockstep_admin_api::protocol::NOTE_LENGTH_MAX;
+use lockstep_config::{AdminConfig, Config, is_operator_name};
 
 /// An upper bound of an identity's length, in bytes.
 pub(super) const IDENTITY_LENGTH_MAX: usize = 256;
@@ -79,7 +79,7 @@ pub(super) fn validated(bytes: &[u8]) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_api::config::{OPERATOR_NAME_MAX, OperatorName};
+    use lockstep_config::{OPERATOR_NAME_MAX, OperatorName};
 
     #[test]
     fn name_is_the_configured_one_or_the_login_name() {

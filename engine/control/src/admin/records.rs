@@ -1,9 +1,9 @@
 //! Builds and describes the records of admin commands.
 
 use super::views;
-use lockstep_api::admin::protocol::{IdOrName, Problem, ProblemCode};
-use lockstep_api::config::definition::{self, padded};
-use lockstep_api::proposals::VenueState;
+use lockstep_admin_api::protocol::{IdOrName, Problem, ProblemCode};
+use lockstep_config::definition::{self, padded};
+use lockstep_config::proposals::VenueState;
 use lockstep_record::{Kind, TransferTerms};
 
 pub(super) fn malformed(what: impl std::fmt::Display) -> Problem {

@@ -1,7 +1,7 @@
 //! Encodes the payload of a response frame.
 
-use lockstep_api::admin::frame::RESPONSE_LENGTH_MAX;
-use lockstep_api::admin::protocol::{Outcome, Problem, ProblemCode, Response, VERSION};
+use lockstep_admin_api::frame::RESPONSE_LENGTH_MAX;
+use lockstep_admin_api::protocol::{Outcome, Problem, ProblemCode, Response, VERSION};
 
 /// The payload of a response frame.
 pub(super) fn response(id: u64, outcome: Outcome, next: Option<u32>) -> Vec<u8> {

@@ -3,8 +3,8 @@
 //! **Invariant:** every wait has a deadline, and a record that the node proposes itself enters only the term whose
 //! state it was derived from.
 
-use lockstep_api::config::AgentName;
-use lockstep_api::config::definition::{add_key, signed};
+use lockstep_config::AgentName;
+use lockstep_config::definition::{add_key, signed};
 use lockstep_pipeline::queries::{RecordResult, RecordResultReceiver};
 use lockstep_pipeline::status::Status;
 use lockstep_record::event::Refusal;
@@ -327,7 +327,7 @@ mod tests {
         status.set_leading(Some(Term(1)));
         let shared = Arc::clone(&status);
         let mut submitter = Submitter::new(ring, results, Arc::default(), steps.clone(), shared);
-        let record = lockstep_api::config::definition::record(&DayClose { _reserved: 0 }, &[], "");
+        let record = lockstep_config::definition::record(&DayClose { _reserved: 0 }, &[], "");
         let mut operator = Task::new(steps, async move {
             let records = vec![record; IN_FLIGHT_MAX + 1];
             submitter.submit(&records, "anna").await;
@@ -349,7 +349,7 @@ mod tests {
     #[test]
     fn a_record_that_finds_the_ring_full_does_not_count_as_sent() {
         let (mut ring, _out) = lockstep_runtime::ring::create(64 << 10, 1).unwrap();
-        let record = lockstep_api::config::definition::record(&DayClose { _reserved: 0 }, &[], "");
+        let record = lockstep_config::definition::record(&DayClose { _reserved: 0 }, &[], "");
         while ring.push(0, &record) {}
         let (_sender, results, _) = queries::create().unwrap();
         let steps = Steps::default();
@@ -371,7 +371,7 @@ mod tests {
     fn a_pushed_record_waits_for_space_without_blocking_and_keeps_its_term() {
         let (mut ring, mut out) = lockstep_runtime::ring::create(64 << 10, 1).unwrap();
         let mut out = out.remove(0);
-        let record = lockstep_api::config::definition::record(&DayClose { _reserved: 0 }, &[], "");
+        let record = lockstep_config::definition::record(&DayClose { _reserved: 0 }, &[], "");
         while ring.push(0, &record) {}
         let status = Arc::new(Status::new(AppliedDigest::default(), LogIndex(0)));
         let results = queries::create().unwrap().1;
@@ -393,7 +393,7 @@ mod tests {
     #[test]
     fn a_numbered_record_is_pending_until_its_result_but_blocks_no_command() {
         let (ring, _out) = lockstep_runtime::ring::create(64 << 10, 1).unwrap();
-        let record = lockstep_api::config::definition::record(&DayClose { _reserved: 0 }, &[], "");
+        let record = lockstep_config::definition::record(&DayClose { _reserved: 0 }, &[], "");
         let (mut sender, results, _) = queries::create().unwrap();
         let status = Arc::new(Status::new(AppliedDigest::default(), LogIndex(0)));
         status.set_leading(Some(Term(1)));
@@ -407,7 +407,7 @@ mod tests {
     #[test]
     fn only_uncrossings_count_against_their_lower_limit() {
         let (ring, _out) = lockstep_runtime::ring::create(64 << 10, 1).unwrap();
-        let records = vec![lockstep_api::config::definition::record(&DayClose { _reserved: 0 }, &[], ""); 300];
+        let records = vec![lockstep_config::definition::record(&DayClose { _reserved: 0 }, &[], ""); 300];
         let status = Arc::new(Status::new(AppliedDigest::default(), LogIndex(0)));
         let mut submitter =
             Submitter::new(ring, queries::create().unwrap().1, Arc::default(), Steps::default(), status);
@@ -428,7 +428,7 @@ mod tests {
         let steps = Steps::default();
         let status = Arc::new(Status::new(AppliedDigest::default(), LogIndex(0)));
         let mut submitter = Submitter::new(ring, results, Arc::default(), steps.clone(), status);
-        let record = lockstep_api::config::definition::record(&DayClose { _reserved: 0 }, &[], "operator");
+        let record = lockstep_config::definition::record(&DayClose { _reserved: 0 }, &[], "operator");
         let (sink, results) = std::sync::mpsc::channel();
         let mut operator = Task::new(steps, async move {
             let results = submitter.submit(&vec![record; RECORDS], "uid 5").await;

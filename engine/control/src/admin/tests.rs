@@ -4,9 +4,9 @@ mod many_customers;
 
 use super::commands::translate;
 use super::views;
-use lockstep_api::admin::protocol::{AccountView, Command, IdOrName, Problem, ProblemCode, Request, ShowBalances};
-use lockstep_api::config::definition;
-use lockstep_api::proposals::VenueState;
+use lockstep_admin_api::protocol::{AccountView, Command, IdOrName, Problem, ProblemCode, Request, ShowBalances};
+use lockstep_config::definition;
+use lockstep_config::proposals::VenueState;
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_pipeline::queries::{EngineQueries, QuerySlot};
 use lockstep_record::batch::BatchKind;
@@ -69,8 +69,8 @@ impl Venue {
         ] {
             venue.accepts(command);
         }
-        let day = lockstep_api::day::day_at(&lockstep_api::config::DayConfig::default(), MIDNIGHT + 1);
-        let open = lockstep_api::day::day_open(&day.expect("a date"));
+        let day = lockstep_config::venue_day::day_at(&lockstep_config::DayConfig::default(), MIDNIGHT + 1);
+        let open = lockstep_config::venue_day::day_open(&day.expect("a date"));
         venue.put(&[definition::record(&open, &[], "")]);
         venue
     }
@@ -472,7 +472,7 @@ fn missing_settings_of_a_new_entry_are_named() {
 }
 
 fn usd() -> Vec<u8> {
-    let notional = lockstep_api::config::NotionalConfig { currency: Some("USD".to_owned()), ..Default::default() };
+    let notional = lockstep_config::NotionalConfig { currency: Some("USD".to_owned()), ..Default::default() };
     notional.record("test").unwrap()
 }
 

@@ -276,12 +276,12 @@ fn rolls_follow_local_time_through_a_year() {
         assert_eq!(kinds(&mut s, MIDNIGHT), OPEN);
         let mut hours = std::collections::BTreeMap::<u64, u32>::new();
         let mut last_ns = s.rolls_at_ns().unwrap() - 24 * HOUR;
-        for date in day::dates_from(s.last_date).skip(1).take(365) {
+        for date in venue_day::dates_from(s.last_date).skip(1).take(365) {
             let at_ns = s.rolls_at_ns().unwrap();
             assert!(!s.is_due_by(at_ns - 1), "{open_at} {date}");
             assert_eq!(kinds(&mut s, at_ns), ROLL, "{open_at} {date}");
             assert_eq!(s.open_date, Some(date));
-            assert!(day::venue_day(&s.config, date).unwrap().midnight_ns <= at_ns);
+            assert!(venue_day::venue_day(&s.config, date).unwrap().midnight_ns <= at_ns);
             *hours.entry((at_ns - last_ns) / HOUR).or_default() += 1;
             last_ns = at_ns;
         }

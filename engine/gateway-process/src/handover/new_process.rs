@@ -4,7 +4,7 @@ use super::channel::Channel;
 use super::preflight::Upstream;
 use super::{Control, RELEASE, check_release, reach};
 use crate::{FILES, Host, Start, settings};
-use lockstep_api::config::GatewayConfig;
+use lockstep_config::GatewayConfig;
 use lockstep_gateway::handover::{Message, VERSIONS, decode_connections};
 use lockstep_gateway::{Relay, State};
 use lockstep_net::{Driver, Handover, Sockets};

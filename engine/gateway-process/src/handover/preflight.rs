@@ -7,7 +7,7 @@
 
 use crate::Host;
 use crate::watch::Watch;
-use lockstep_api::config::HostPort;
+use lockstep_config::HostPort;
 use lockstep_gateway::Settings;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::platform::ThisMachine;

@@ -3,7 +3,7 @@
 //!
 //! The old process remains the service's main process meanwhile, so systemd does not restart the new binary.
 
-use lockstep_api::config::GatewayConfig;
+use lockstep_config::GatewayConfig;
 use lockstep_runtime::counters::CountersView;
 use lockstep_runtime::event_log;
 use lockstep_runtime::fatal::Fatal;

@@ -3,8 +3,8 @@
 //! The file is only ever in a directory that an administrator controls, so no other user can take its name or pose as
 //! the gateway. An abstract address, or a name in `/dev/shm`, would belong to the first process that binds it.
 
-use lockstep_api::admin::client::connect_within;
-use lockstep_api::config::{GatewayConfig, GatewayName};
+use lockstep_admin_api::client::connect_within;
+use lockstep_config::{GatewayConfig, GatewayName};
 use rustix::fs::{Mode, OFlags};
 use std::io::{self, ErrorKind};
 use std::os::fd::AsRawFd;

@@ -1,8 +1,8 @@
 //! The dependencies that the caller injects into a node, and recovery with them.
 
-use lockstep_api::config::{Config, JOURNAL_DIRECTORY};
 use lockstep_cluster::keys::ClusterKeys;
 use lockstep_cluster::membership::bootstrap;
+use lockstep_config::{Config, JOURNAL_DIRECTORY};
 use lockstep_control::admin::AdminServer;
 use lockstep_journal::directory::{META_NAME, repair_meta};
 use lockstep_journal::recovery::CommitMode;

@@ -1,8 +1,8 @@
 //! Reads what order entry and control need from the recovered state, before the engine agent takes it.
 
 use super::parts::{Parts, setup_fatal};
-use lockstep_api::config::{Config, SPARE_CONNECTIONS};
-use lockstep_api::proposals::VenueDefinition;
+use lockstep_config::proposals::VenueDefinition;
+use lockstep_config::{Config, SPARE_CONNECTIONS};
 use lockstep_control::admin::Followed;
 use lockstep_control::admin::commands::seed::warn_if_file_differs;
 use lockstep_control::disk_space::SpaceMonitor;

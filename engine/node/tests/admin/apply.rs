@@ -1,7 +1,7 @@
 //! A definition file takes effect entirely or not at all, also across a failover.
 
 use crate::support::harness::Cluster;
-use lockstep_api::admin::protocol::{ApplyDefinition, Command, CommandResult, Outcome, RecordOutcome, Reply};
+use lockstep_admin_api::protocol::{ApplyDefinition, Command, CommandResult, Outcome, RecordOutcome, Reply};
 
 /// Enough instruments for several batches.
 const INSTRUMENTS: u64 = 300;

@@ -5,10 +5,10 @@ use crate::support::harness::Cluster;
 use crate::support::leadership::switch_to;
 use crate::support::membership::trade_until;
 use crate::support::site::{STANDBY, Venue};
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     AddNode, CapacityView, ChangeState, Command, CommandResult, Outcome, RecordOutcome, Reply, SetCapacity,
 };
-use lockstep_api::config::{AgentName, HashCost, hash_password};
+use lockstep_config::{AgentName, HashCost, hash_password};
 use lockstep_node::stage::run_cycle;
 use lockstep_runtime::fatal::ExitCode;
 use lockstep_runtime::platform::Platform;

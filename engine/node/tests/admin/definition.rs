@@ -4,7 +4,7 @@ use crate::support::client::Client;
 use crate::support::environment::{TEN_O_CLOCK_NS, config_text};
 use crate::support::harness::Cluster;
 use crate::support::leadership::fail_over;
-use lockstep_api::config::{Config, DayConfig, HashCost, TimeOfDay, hash_password};
+use lockstep_config::{Config, DayConfig, HashCost, TimeOfDay, hash_password};
 use lockstep_wire::soup::Password;
 use serde_json::Value;
 use std::time::Duration;
@@ -35,7 +35,7 @@ fn add_definition(cluster: &mut Cluster) {
 /// Gives each node a definition that shows in every entry which node it came from.
 fn mark_with_node_id(config: &mut Config) {
     let node = config.cluster.node as u32;
-    config.day.close_at = TimeOfDay::from_ms((15 + node) * HOUR_MS).map(lockstep_api::config::CloseAt::Time);
+    config.day.close_at = TimeOfDay::from_ms((15 + node) * HOUR_MS).map(lockstep_config::CloseAt::Time);
     config.instruments[0].fields.lot_size = Some(u64::from(node).into());
     for session in &mut config.sessions {
         session.fields.self_trade_group = Some(node);

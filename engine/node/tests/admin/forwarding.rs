@@ -4,10 +4,10 @@ use crate::support::audit::recorded;
 use crate::support::harness::Cluster;
 use crate::support::leadership::switch_to;
 use crate::support::site::{STANDBY, Venue};
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     CommandResult, IdempotencyKey, Outcome, Problem, ProblemCode, RecordOutcome, Reply, Request,
 };
-use lockstep_api::config::AgentName;
+use lockstep_config::AgentName;
 use lockstep_record::Kind;
 use std::net::IpAddr;
 use std::sync::mpsc::Receiver;

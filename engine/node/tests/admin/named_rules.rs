@@ -3,7 +3,7 @@
 use crate::support::harness::Cluster;
 use crate::support::rules::{ENABLE, apply, define, order};
 use crate::support::snapshots::stop_with_snapshot;
-use lockstep_api::admin::protocol::{Outcome, Request};
+use lockstep_admin_api::protocol::{Outcome, Request};
 use lockstep_random::Random;
 use lockstep_test_support::sized;
 use serde_json::{Value, json};

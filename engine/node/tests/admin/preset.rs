@@ -2,7 +2,7 @@
 
 use crate::support::client::Client;
 use crate::support::harness::Cluster;
-use lockstep_api::config::Config;
+use lockstep_config::Config;
 use lockstep_record::Price;
 use lockstep_runtime::counters::{CounterId, CountersView};
 use lockstep_wire::ouch::{AppendageBuffer, Outbound};

@@ -3,7 +3,7 @@
 use crate::support::audit::recorded;
 use crate::support::harness::Cluster;
 use crate::support::rules::{ENABLE, apply, define, deploy, order};
-use lockstep_api::admin::protocol::{Command, IdempotencyKey, Outcome, Reply, Request};
+use lockstep_admin_api::protocol::{Command, IdempotencyKey, Outcome, Reply, Request};
 use lockstep_core::REGISTRY;
 use lockstep_record::Kind;
 use serde_json::{Value, json};

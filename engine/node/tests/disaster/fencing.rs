@@ -6,12 +6,12 @@ use crate::support::leadership::{leads, serves};
 use crate::support::membership::repeat_until;
 use crate::support::recovery::fenced_nodes;
 use crate::support::site::{STANDBY, Venue};
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     AcceptedLoss, AddNode, ChangeState, Command, FencedView, Outcome, PromoteNode, RemoveNode, ReplaceNode,
     TransferLeadership,
 };
-use lockstep_api::config::JOURNAL_DIRECTORY;
 use lockstep_cluster::fencing::marker;
+use lockstep_config::JOURNAL_DIRECTORY;
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::{MemoryStorage, Storage};

@@ -2,7 +2,7 @@
 
 use crate::support::harness::Cluster;
 use crate::support::recovery::promote;
-use lockstep_api::admin::protocol::{AcceptedLoss, ApplyDefinition, Command, Outcome};
+use lockstep_admin_api::protocol::{AcceptedLoss, ApplyDefinition, Command, Outcome};
 use std::time::Duration;
 
 /// Node 0 is promoted without firm 3, which the others have committed.

@@ -9,8 +9,8 @@ use crate::support::loss::LONG;
 use crate::support::membership::{members, repeat_until};
 use crate::support::rules::apply;
 use crate::support::snapshots::stop_with_snapshot;
-use lockstep_api::admin::protocol::{ChangeState, Command, ReplaceNode};
-use lockstep_api::config::JOURNAL_DIRECTORY;
+use lockstep_admin_api::protocol::{ChangeState, Command, ReplaceNode};
+use lockstep_config::JOURNAL_DIRECTORY;
 use lockstep_journal::directory::{HardState, HardStateFile, read_meta};
 use lockstep_journal::storage::Storage;
 

@@ -2,8 +2,8 @@
 
 use crate::support::client::Client;
 use crate::support::harness::Cluster;
-use lockstep_api::admin::protocol::{Command, Outcome, SkipPoison};
-use lockstep_api::config::{AgentName, JOURNAL_DIRECTORY};
+use lockstep_admin_api::protocol::{Command, Outcome, SkipPoison};
+use lockstep_config::{AgentName, JOURNAL_DIRECTORY};
 use lockstep_journal::directory::SKIPPED_NAME;
 use lockstep_journal::storage::Storage;
 use lockstep_pipeline::poison::mark::arm_poison;

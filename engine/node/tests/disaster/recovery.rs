@@ -6,10 +6,10 @@ use crate::support::membership::{add_standby, repeat_until, step};
 use crate::support::recovery::{promote, restored};
 use crate::support::site::{STANDBY, Venue};
 use crate::support::snapshots::stop_with_snapshot;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     AcceptedLoss, ChangeState, ClusterPolicy, Command, Outcome, Problem, ProblemCode, RemoveNode, SwitchView,
 };
-use lockstep_api::config::{AcknowledgementPolicy, AgentName, JOURNAL_DIRECTORY};
+use lockstep_config::{AcknowledgementPolicy, AgentName, JOURNAL_DIRECTORY};
 use lockstep_journal::ClusterId;
 use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_runtime::counters::CounterId;

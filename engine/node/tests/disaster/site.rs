@@ -6,11 +6,11 @@ use crate::support::leadership::{LONG, switch_to};
 use crate::support::membership::{step, trade_until};
 use crate::support::recovery::{ACCEPT_ANY_LOSS, promote};
 use crate::support::site::{STANDBY, Venue};
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     AcceptedLoss, AddNode, ChangeState, Command, Durability, NodeRole, Outcome, PromoteNode, RemoveNode, SwitchView,
 };
-use lockstep_api::config::{AcknowledgementPolicy, JOURNAL_DIRECTORY};
 use lockstep_cluster::address;
+use lockstep_config::{AcknowledgementPolicy, JOURNAL_DIRECTORY};
 use lockstep_journal::storage::Storage;
 use lockstep_runtime::counters::{CounterId, CountersView};
 use std::net::IpAddr;

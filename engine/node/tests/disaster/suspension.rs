@@ -4,7 +4,7 @@ use crate::support::client::Client;
 use crate::support::harness::Cluster;
 use crate::support::login::log_in;
 use crate::support::recovery::{promote, restored};
-use lockstep_api::admin::protocol::{AcceptedLoss, IdempotencyKey, Outcome, Request};
+use lockstep_admin_api::protocol::{AcceptedLoss, IdempotencyKey, Outcome, Request};
 use lockstep_core::COMMAND_RESULTS_MAX;
 use lockstep_record::Price;
 use lockstep_runtime::counters::CounterId;
@@ -164,7 +164,7 @@ fn a_suspension_outlasts_the_day() {
             let day = close_at.map_or_else(String::new, |at| format!("close_at = {at:?}\n"));
             let text = crate::support::environment::config_text([10, 0, 0, 1].into(), "")
                 .replace("[day]\n", &format!("[day]\n{day}"));
-            config.day = lockstep_api::config::Config::parse(&text).unwrap().day;
+            config.day = lockstep_config::Config::parse(&text).unwrap().day;
         });
         let cluster = &mut cluster;
         let schedule = r#""opening_auction":"09:00","trading":"10:30","closed":"16:00""#;

@@ -8,10 +8,10 @@ use crate::support::login::{connect, log_in};
 use crate::support::membership::{add_standby, repeat_until};
 use crate::support::recovery::{self, ACCEPT_ANY_LOSS, restored};
 use crate::support::site::{STANDBY, Venue};
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     AcceptedLoss, ChangeState, Command, MemberView, OpenDay, Outcome, PromoteNode, Reply, SwitchSite,
 };
-use lockstep_api::config::{AcknowledgementPolicy, AgentName, ClusterConfig, JOURNAL_DIRECTORY};
+use lockstep_config::{AcknowledgementPolicy, AgentName, ClusterConfig, JOURNAL_DIRECTORY};
 use lockstep_journal::storage::{MemoryStorage, Storage, StorageFile, WriteMode};
 use lockstep_record::SessionName;
 use lockstep_runtime::counters::CounterId;

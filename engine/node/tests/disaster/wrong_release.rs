@@ -7,7 +7,7 @@
 use crate::support::client::Client;
 use crate::support::harness::Cluster;
 use crate::support::rules::{ENABLE, apply, deploy, order};
-use lockstep_api::config::{AgentName, JOURNAL_DIRECTORY};
+use lockstep_config::{AgentName, JOURNAL_DIRECTORY};
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_journal::directory::{HardState, HardStateFile, read_meta};
 use lockstep_journal::reader::{JournalReader, ReadOptions};

@@ -2,9 +2,9 @@
 
 use crate::support::client::Client;
 use crate::support::harness::{Cluster, Node};
-use lockstep_api::admin::protocol::{AcceptedLoss, Command, MemberView, Outcome, PromoteNode};
-use lockstep_api::config::{Config, JOURNAL_DIRECTORY};
+use lockstep_admin_api::protocol::{AcceptedLoss, Command, MemberView, Outcome, PromoteNode};
 use lockstep_cluster::address::file;
+use lockstep_config::{Config, JOURNAL_DIRECTORY};
 use lockstep_journal::storage::Storage;
 use lockstep_net::Link;
 use lockstep_runtime::counters::CounterId;

@@ -3,7 +3,7 @@
 use crate::support::harness::Cluster;
 use crate::support::leadership::switch_to;
 use crate::support::site::{STANDBY, Venue};
-use lockstep_api::admin::protocol::{Command, Outcome, ProblemCode, TakeRestartTurn, TransferLeadership};
+use lockstep_admin_api::protocol::{Command, Outcome, ProblemCode, TakeRestartTurn, TransferLeadership};
 use lockstep_pipeline::secrets::gateway_keys::GatewayKey;
 use std::time::Duration;
 

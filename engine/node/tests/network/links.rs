@@ -5,7 +5,7 @@ use crate::support::harness::{Cluster, KEY};
 use crate::support::raw_peer::{OPENING, PREAMBLE, RESPONSE, RawPeer, address, frame, hello, opening, refused};
 use crate::support::recovery::fenced_nodes;
 use crate::support::site::{STANDBY, Venue};
-use lockstep_api::config::AgentName;
+use lockstep_config::AgentName;
 use lockstep_runtime::counters::CounterId;
 use std::io::Write;
 use std::time::Duration;

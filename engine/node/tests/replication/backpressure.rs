@@ -3,7 +3,7 @@
 
 use crate::support::client::Client;
 use crate::support::harness::Cluster;
-use lockstep_api::config::{AgentName, Config};
+use lockstep_config::{AgentName, Config};
 use lockstep_runtime::counters::CounterId;
 use lockstep_wire::ouch::{AppendageBuffer, OptionTag, Outbound};
 use std::time::Duration;

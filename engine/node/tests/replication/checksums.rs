@@ -4,7 +4,7 @@
 //! failover it replayed other bytes under the same numbers.
 
 use crate::support::harness::{Cluster, Node};
-use lockstep_api::config::STREAM_DIRECTORY;
+use lockstep_config::STREAM_DIRECTORY;
 use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_journal::stream::{Begin, StreamOptions, StreamReader, StreamWriter};
 use lockstep_runtime::fatal::ExitCode;

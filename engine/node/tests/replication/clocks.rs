@@ -3,8 +3,8 @@
 use crate::support::environment::TEN_O_CLOCK_NS;
 use crate::support::harness::Cluster;
 use crate::support::site::{STANDBY, Venue};
-use lockstep_api::admin::protocol::{AcceptedLoss, Command, Outcome, PromoteNode};
-use lockstep_api::config::AcknowledgementPolicy;
+use lockstep_admin_api::protocol::{AcceptedLoss, Command, Outcome, PromoteNode};
+use lockstep_config::AcknowledgementPolicy;
 use lockstep_runtime::platform::Platform;
 use std::time::Duration;
 

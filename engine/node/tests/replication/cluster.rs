@@ -2,7 +2,7 @@
 
 use crate::support::client::{CLIENTS, Client};
 use crate::support::harness::Cluster;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     Command, MemberView, NodeRole, Outcome, ProblemCode, TransferLeadership, TransferView,
 };
 use std::time::Duration;

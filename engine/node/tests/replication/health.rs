@@ -2,10 +2,10 @@
 
 use crate::support::harness::{Cluster, Node};
 use crate::support::membership::step;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     AddNode, ChangeState, Command, MemberView, Outcome, RemoveNode, SwitchSite, TransferLeadership,
 };
-use lockstep_api::config::AgentName;
+use lockstep_config::AgentName;
 use lockstep_journal::storage::MemoryStorage;
 use lockstep_runtime::counters::CounterId;
 use lockstep_runtime::platform::Interface;

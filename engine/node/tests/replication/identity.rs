@@ -2,8 +2,8 @@
 //! may be lost.
 
 use crate::support::harness::Cluster;
-use lockstep_api::admin::protocol::NodeRole;
-use lockstep_api::config::{AcknowledgementPolicy, AgentName};
+use lockstep_admin_api::protocol::NodeRole;
+use lockstep_config::{AcknowledgementPolicy, AgentName};
 use std::time::Duration;
 
 /// Longer than any election.

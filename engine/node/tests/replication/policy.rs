@@ -3,8 +3,8 @@
 use crate::support::harness::{Cluster, Node};
 use crate::support::loss::trading;
 use crate::support::membership::change_to;
-use lockstep_api::admin::protocol::ClusterPolicy;
-use lockstep_api::config::{AcknowledgementPolicy, AgentName};
+use lockstep_admin_api::protocol::ClusterPolicy;
+use lockstep_config::{AcknowledgementPolicy, AgentName};
 use std::time::Duration;
 
 /// Longer than any election.

@@ -4,8 +4,8 @@
 use crate::support::client::Client;
 use crate::support::environment::{Environment, STEP, TEN_O_CLOCK_NS, config_text, format};
 use crate::support::harness::Cluster;
-use lockstep_api::admin::protocol::{Outcome, Request};
-use lockstep_api::config::{AgentName, CloseAt, Config, JOURNAL_DIRECTORY};
+use lockstep_admin_api::protocol::{Outcome, Request};
+use lockstep_config::{AgentName, CloseAt, Config, JOURNAL_DIRECTORY};
 use lockstep_journal::directory::{AcknowledgementPolicy, HARD_STATE_NAME};
 use lockstep_journal::segment::segment_name;
 use lockstep_journal::storage::{DirectStorage, Storage};

@@ -6,7 +6,7 @@ use crate::support::harness::{Cluster, Node};
 use crate::support::leadership::fail_over;
 use crate::support::loss::{LONG, Trading, outcome, trading, trading_after};
 use crate::support::site::{STANDBY, Venue};
-use lockstep_api::config::STREAM_DIRECTORY;
+use lockstep_config::STREAM_DIRECTORY;
 use lockstep_journal::BLOCK_LENGTH;
 use lockstep_journal::segment::segment_name;
 use lockstep_journal::storage::Storage;

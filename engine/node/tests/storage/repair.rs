@@ -3,8 +3,8 @@
 use crate::support::client::Client;
 use crate::support::harness::{Cluster, Node};
 use crate::support::snapshots::stop_with_snapshot;
-use lockstep_api::admin::protocol::MemberView;
-use lockstep_api::config::{JOURNAL_DIRECTORY, STREAM_DIRECTORY};
+use lockstep_admin_api::protocol::MemberView;
+use lockstep_config::{JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::segment::segment_name;

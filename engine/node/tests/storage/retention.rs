@@ -5,8 +5,8 @@ use crate::support::days::{DAY, ORDERS, directory, flood, never_close, roll, sin
 use crate::support::harness::Cluster;
 use crate::support::login::{connect, log_in};
 use crate::support::membership::{members, step};
-use lockstep_api::admin::protocol::{ChangeState, Command, ReplaceNode};
-use lockstep_api::config::{ARCHIVE_DIRECTORY, AcknowledgementPolicy, AgentName, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
+use lockstep_admin_api::protocol::{ChangeState, Command, ReplaceNode};
+use lockstep_config::{ARCHIVE_DIRECTORY, AcknowledgementPolicy, AgentName, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_journal::archive::{Archive, ArchiveKind};
 use lockstep_journal::segment::segment_name;
 use lockstep_journal::snapshot;

@@ -1,8 +1,8 @@
 //! Damage to the files beside the log: a node rebuilds each or does without it, unless safety depends on it.
 
 use crate::support::harness::{Cluster, Node};
-use lockstep_api::config::JOURNAL_DIRECTORY;
 use lockstep_cluster::fencing::marker;
+use lockstep_config::JOURNAL_DIRECTORY;
 use lockstep_journal::storage::{MemoryStorage, Storage, StorageFile, WriteMode};
 use lockstep_node::pipeline::Parts;
 use lockstep_runtime::fatal::Fatal;

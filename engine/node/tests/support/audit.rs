@@ -2,7 +2,7 @@
 
 use super::harness::Cluster;
 use super::leadership::LONG;
-use lockstep_api::config::JOURNAL_DIRECTORY;
+use lockstep_config::JOURNAL_DIRECTORY;
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::Storage;

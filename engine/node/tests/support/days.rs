@@ -2,7 +2,7 @@
 
 use super::client::Client;
 use super::harness::{Cluster, Node};
-use lockstep_api::config::{CloseAt, ClusterConfig, Config, STREAM_DIRECTORY};
+use lockstep_config::{CloseAt, ClusterConfig, Config, STREAM_DIRECTORY};
 use lockstep_journal::storage::{MemoryStorage, Storage};
 use std::time::Duration;
 

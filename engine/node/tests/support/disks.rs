@@ -1,7 +1,7 @@
 //! Reads and damages the files of a node's journal.
 
 use super::harness::{Cluster, Node};
-use lockstep_api::config::{JOURNAL_DIRECTORY, STREAM_DIRECTORY};
+use lockstep_config::{JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_journal::directory::{HardState, HardStateLoad, read_meta};
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::segment::segment_name;

@@ -1,7 +1,7 @@
 //! What a stepped node starts with: its configuration, a formatted disk, the network and the clocks.
 
-use lockstep_api::config::{Config, JOURNAL_DIRECTORY};
 use lockstep_cluster::keys::ClusterKeys;
+use lockstep_config::{Config, JOURNAL_DIRECTORY};
 use lockstep_core::StateMachine;
 use lockstep_journal::directory::{self, FormatOptions};
 use lockstep_journal::storage::{MemoryStorage, Storage};
@@ -124,7 +124,7 @@ impl<S: Storage> Environment<'_, S> {
         workers.archiver.archive.clone_from(&self.archive);
         if self.archive.is_none() {
             // A directory in memory has no handle before it exists, so peers are served from it only after a restart.
-            let default = lockstep_api::config::ARCHIVE_DIRECTORY;
+            let default = lockstep_config::ARCHIVE_DIRECTORY;
             workers.archiver.archive = self.disk.open_directory(default).ok();
             workers.archiver.default_parent = Some(self.disk.clone());
         }

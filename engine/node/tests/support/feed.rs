@@ -1,7 +1,7 @@
 //! Enables a node's market data feed, and waits for its publisher.
 
 use super::harness::Cluster;
-use lockstep_api::config::{Config, FeedConfig};
+use lockstep_config::{Config, FeedConfig};
 use lockstep_runtime::counters::CounterId;
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 

@@ -2,9 +2,9 @@
 
 use super::client::{Client, SESSION_MARK};
 use super::environment::{Environment, Repairing, STEP, TEN_O_CLOCK_NS, config_text, formatted};
-use lockstep_api::admin::protocol::{ClusterView, Command, Outcome, Request};
-use lockstep_api::config::{AgentName, Config, JOURNAL_DIRECTORY};
+use lockstep_admin_api::protocol::{ClusterView, Command, Outcome, Request};
 use lockstep_cluster::keys::{ClusterKeys, Keyring};
+use lockstep_config::{AgentName, Config, JOURNAL_DIRECTORY};
 use lockstep_core::StateMachine;
 use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::{MemoryStorage, Storage};

@@ -1,7 +1,7 @@
 //! Waits for a leader, and moves the leadership to another node.
 
 use super::harness::Cluster;
-use lockstep_api::admin::protocol::{Command, SwitchSite};
+use lockstep_admin_api::protocol::{Command, SwitchSite};
 use lockstep_pipeline::status::Status;
 use std::time::Duration;
 

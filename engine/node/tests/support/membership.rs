@@ -3,7 +3,7 @@
 use super::client::Client;
 use super::harness::Cluster;
 use super::leadership::leads;
-use lockstep_api::admin::protocol::{AddNode, ChangeState, Command, MembershipChange, Outcome, ReplaceNode};
+use lockstep_admin_api::protocol::{AddNode, ChangeState, Command, MembershipChange, Outcome, ReplaceNode};
 use std::time::Duration;
 
 /// Sends one request of a membership change. Returns its progress, or the error message.

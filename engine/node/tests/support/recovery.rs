@@ -1,8 +1,8 @@
 //! The steps of disaster recovery: forced promotion, fencing, restoring a backup and accepting a loss.
 
 use super::harness::Cluster;
-use lockstep_api::admin::protocol::{AcceptLoss, AcceptedLoss, Command, Outcome, PromoteNode, PromotionView};
-use lockstep_api::config::JOURNAL_DIRECTORY;
+use lockstep_admin_api::protocol::{AcceptLoss, AcceptedLoss, Command, Outcome, PromoteNode, PromotionView};
+use lockstep_config::JOURNAL_DIRECTORY;
 use lockstep_journal::directory::{HARD_STATE_NAME, read_meta, rebuild_metadata};
 use lockstep_journal::storage::{MemoryStorage, Storage};
 

@@ -2,7 +2,7 @@
 
 use super::client::Client;
 use super::harness::Cluster;
-use lockstep_api::admin::protocol::{Command, DefineRule};
+use lockstep_admin_api::protocol::{Command, DefineRule};
 use serde_json::{Value, json};
 
 pub const ENABLE: &str = r#"{"activate_feature":{"name":"rules","value":"on"}}"#;

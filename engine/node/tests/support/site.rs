@@ -4,8 +4,8 @@ use super::client::Client;
 use super::harness::Cluster;
 use super::leadership::LONG;
 use super::membership::trade_until;
-use lockstep_api::admin::protocol::{AcceptedLoss, AddNode, ChangeState, Command, Outcome, PromoteNode, PromotionView};
-use lockstep_api::config::Config;
+use lockstep_admin_api::protocol::{AcceptedLoss, AddNode, ChangeState, Command, Outcome, PromoteNode, PromotionView};
+use lockstep_config::Config;
 use std::time::Duration;
 
 /// The standby's index in [`Cluster::nodes`].

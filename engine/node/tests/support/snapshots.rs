@@ -1,7 +1,7 @@
 //! Takes a snapshot of a node, and makes a state diverge by altering its image.
 
 use super::harness::Cluster;
-use lockstep_api::config::JOURNAL_DIRECTORY;
+use lockstep_config::JOURNAL_DIRECTORY;
 use lockstep_core::image::{ImageSink, Section};
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_journal::directory;

@@ -8,7 +8,7 @@
 
 use crate::gateway::link::Role;
 use crate::{Connection, OrderEntry, Out, StreamSource, reason, slot_of};
-use lockstep_api::config::connections_with_keys_max;
+use lockstep_config::connections_with_keys_max;
 use lockstep_net::ConnectionId;
 use lockstep_record::ResumeRefusal;
 use lockstep_record::event::LoginRejectReason;

@@ -10,7 +10,7 @@
 //! an address, and their bots keep using credentials that have been replaced.
 
 use crate::passwords::network_of;
-use lockstep_api::config::LoginsConfig;
+use lockstep_config::LoginsConfig;
 use lockstep_runtime::keyed_hash::KeyedHash;
 use std::collections::HashMap;
 use std::net::IpAddr;

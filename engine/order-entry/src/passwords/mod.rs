@@ -14,8 +14,8 @@ pub use verifier::{CacheWorker, Finding, HashWorker, Verdict, Verifier, Verifier
 use argon2::Argon2;
 use argon2::password_hash::PasswordVerifier;
 use argon2::password_hash::phc::PasswordHash;
-use lockstep_api::config::Secret;
-use lockstep_api::config::values::api_key::KeyMark;
+use lockstep_config::Secret;
+use lockstep_config::values::api_key::KeyMark;
 use lockstep_core::Access;
 use lockstep_record::Sequence;
 use lockstep_wire::soup::{Password, User};

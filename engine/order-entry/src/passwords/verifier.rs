@@ -7,7 +7,7 @@
 use super::queue::{HashQueue, Taken};
 use super::{Credential, LoginCache, Passwords, Request, is_right};
 use crate::passwords::cache::Lookup;
-use lockstep_api::config::{HashCost, hash_password};
+use lockstep_config::{HashCost, hash_password};
 use lockstep_net::{ConnectionId, Waker};
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::worker::{Wake, Worker};

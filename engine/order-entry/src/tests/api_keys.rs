@@ -2,7 +2,7 @@
 
 use super::gateway::{WATCH, encoded, open};
 use super::*;
-use lockstep_api::config::values::api_key;
+use lockstep_config::values::api_key;
 use lockstep_wire::link::{GatewayPacket, Refusal, Request};
 
 /// The keys `K0` to `K9` have the sessions from this one on, and the password `secret`.

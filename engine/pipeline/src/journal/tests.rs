@@ -110,7 +110,7 @@ fn deferred_writes_meet_deadline_at_every_rate() {
         agent.status.set_may_defer_writes(true);
         let mut preparer = journal.preparer();
         while preparer.do_work() > 0 {}
-        let record = lockstep_api::config::definition::record(&DayClose { _reserved: 0 }, &[], "test");
+        let record = lockstep_config::definition::record(&DayClose { _reserved: 0 }, &[], "test");
         let mut ends = Vec::new();
         for ms in 0..400 {
             appender.begin(records * record.len()).unwrap();
@@ -168,7 +168,7 @@ fn segment_stall_is_counted_until_segment_is_ready() {
     let counters = Counters::create(&path).unwrap();
     let stalls = || read_counter(&path, CounterId::JournalStalls).unwrap();
     let mut agent = agent(&journal, &counters);
-    let record = lockstep_api::config::definition::record(&DayClose { _reserved: 0 }, &[], "test");
+    let record = lockstep_config::definition::record(&DayClose { _reserved: 0 }, &[], "test");
     let body = record.repeat(1000);
 
     // More than fits into the only segment.

@@ -4,7 +4,7 @@
 
 use super::files::{Poison, Skip, read_poison, read_skips};
 use crate::journal::storage_fatal;
-use lockstep_api::config::definition;
+use lockstep_config::definition;
 use lockstep_journal::storage::Storage;
 use lockstep_record::command::{EnterOrder, MassCancel, ReplaceOrder, SkipRecord};
 use lockstep_record::{Kind, PartTag, Record, RecordError, Sequence};

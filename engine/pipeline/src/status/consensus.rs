@@ -1,7 +1,7 @@
 //! The values that consensus writes. Nothing else may call the setters of this file.
 
 use super::Status;
-use lockstep_api::admin::protocol::Durability;
+use lockstep_admin_api::protocol::Durability;
 use lockstep_record::LogIndex;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};

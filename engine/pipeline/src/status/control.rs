@@ -1,7 +1,7 @@
 //! The values that the control worker writes. Nothing else may call the setters of this file.
 
 use super::Status;
-use lockstep_api::config::AgentName;
+use lockstep_config::AgentName;
 use lockstep_record::Term;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 

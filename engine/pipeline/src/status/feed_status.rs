@@ -1,8 +1,8 @@
 //! What the publisher shares with consensus and with the control worker.
 
 use crossbeam_utils::CachePadded;
-use lockstep_api::admin::protocol::{FeedState, FeedView};
-use lockstep_api::config::FeedConfig;
+use lockstep_admin_api::protocol::{FeedState, FeedView};
+use lockstep_config::FeedConfig;
 use lockstep_runtime::counters::ChecksumHistory;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

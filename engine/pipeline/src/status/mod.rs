@@ -31,7 +31,7 @@ use crate::status::upgrade_status::{BackOutSignal, UpgradeStatus};
 use crate::status::wakers::Wakers;
 use crate::suspension::SuspensionStatus;
 use crossbeam_utils::CachePadded;
-use lockstep_api::config::AgentName;
+use lockstep_config::AgentName;
 use lockstep_record::LogIndex;
 use lockstep_runtime::counters::ChecksumHistory;
 use lockstep_runtime::pulse::Pulse;

@@ -1,6 +1,6 @@
 //! Wakes the thread of an agent for which there is new work.
 
-use lockstep_api::config::{AgentName, Idle, ThreadConfig};
+use lockstep_config::{AgentName, Idle, ThreadConfig};
 use lockstep_net::Waker;
 use std::io;
 

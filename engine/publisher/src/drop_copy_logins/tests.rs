@@ -1,5 +1,5 @@
 use super::*;
-use lockstep_api::config::{HashCost, hash_password};
+use lockstep_config::{HashCost, hash_password};
 use lockstep_core::{Access, Credential, PasswordHash};
 use lockstep_order_entry::passwords::LoginCache;
 use lockstep_pipeline::status::AppliedDigest;

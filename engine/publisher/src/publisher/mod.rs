@@ -22,7 +22,7 @@ use crate::shared::Shared;
 use crate::store::{FeedStore, StoreError};
 use follower::{Follower, Muted};
 use lag::Lag;
-use lockstep_api::admin::protocol::FeedState;
+use lockstep_admin_api::protocol::FeedState;
 use lockstep_feed::StreamId;
 use lockstep_journal::storage::Storage;
 use lockstep_pipeline::status::Status;

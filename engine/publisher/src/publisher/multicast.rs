@@ -2,7 +2,7 @@
 //!
 //! It never blocks. Receivers recover what it drops or omits from the retransmission server.
 
-use lockstep_api::config::FeedConfig;
+use lockstep_config::FeedConfig;
 use lockstep_feed::{Checkpoint, FeedDay, StreamId};
 use lockstep_net::{DatagramSocket, Endpoint};
 use lockstep_order_entry::Network;

@@ -3,7 +3,7 @@
 
 use super::reason::Reason;
 use super::subscriber::{Port, Subscriber};
-use lockstep_api::config::{AddressRange, FeedConfig};
+use lockstep_config::{AddressRange, FeedConfig};
 use lockstep_net::{ConnectionId, Connections};
 use lockstep_order_entry::passwords::network_of;
 use std::collections::BTreeMap;

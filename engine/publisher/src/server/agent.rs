@@ -10,7 +10,7 @@ use super::streaming::CHUNK_BYTES;
 use super::subscriber::{SECOND_NS, STALL_NS_MAX};
 use crate::shared::Shared;
 use crate::store::{LiveReader, Response};
-use lockstep_api::config::FeedConfig;
+use lockstep_config::FeedConfig;
 use lockstep_journal::storage::Storage;
 use lockstep_net::{DatagramSocket, Driver, Endpoint, Limits, WaitSet};
 use lockstep_order_entry::Network;

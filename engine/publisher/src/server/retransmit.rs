@@ -6,7 +6,7 @@
 
 use super::FeedServer;
 use crate::store::{Cursor, Fetched, LiveReader, Query, ReadError};
-use lockstep_api::config::{AddressRange, FeedConfig};
+use lockstep_config::{AddressRange, FeedConfig};
 use lockstep_feed::StreamId;
 use lockstep_journal::storage::Storage;
 use lockstep_order_entry::passwords::network_of;

@@ -9,7 +9,7 @@ use super::standby::{StandbyProgress, StandbyWait};
 use super::subscriber::{Phase, Port, Subscriber};
 use crate::shared::Shared;
 use crate::store::{Extent, Fetched, LiveReader, ReadError};
-use lockstep_api::admin::protocol::Durability;
+use lockstep_admin_api::protocol::Durability;
 use lockstep_journal::storage::Storage;
 use lockstep_journal::stream::STREAM_PACKET_LENGTH_MAX;
 use lockstep_net::{ConnectionId, Connections};

@@ -4,7 +4,7 @@ use super::reason::Reason;
 use super::standby::StandbyWait;
 use crate::shared::{Snapshot, Ticket};
 use crate::store::Cursor;
-use lockstep_api::admin::protocol::Durability;
+use lockstep_admin_api::protocol::Durability;
 use lockstep_net::{Close, ConnectionId, Connections, ListenerId};
 use lockstep_record::StreamNumber;
 use lockstep_record::event::LoginRejectReason;

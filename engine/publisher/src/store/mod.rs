@@ -32,7 +32,7 @@ pub use writer::StoreWriter;
 
 use catalog::{Shared, lock};
 use link::Link;
-use lockstep_api::config::FEED_DIRECTORY;
+use lockstep_config::FEED_DIRECTORY;
 use lockstep_journal::BootId;
 use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_journal::stream::StreamError;

@@ -8,7 +8,7 @@
 use super::catalog::{Catalog, StoredDay};
 use super::day::{OpenDay, open_directory, stream_day};
 use super::{FeedStore, StoreError, StoreWriter};
-use lockstep_api::config::FEED_DIRECTORY;
+use lockstep_config::FEED_DIRECTORY;
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_feed::{Checkpoint, StreamId};
 use lockstep_journal::LogTail;

@@ -5,12 +5,12 @@ use crate::plan::fault::FaultKind;
 use crate::random::Random;
 use crate::trace::Trace;
 use crate::venue;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     Auction, Command, IdempotencyKey, MassCancel, Outcome, ProblemCode, RecordOutcome, Reply, Request, Scope,
     SetCapacity, SetGrace, SetLimits, SetPosition, SetState, SetThrottle, StartAuction, State,
 };
-use lockstep_api::config::Config;
-use lockstep_api::config::definition::{AllocationMethod, CollarAction};
+use lockstep_config::Config;
+use lockstep_config::definition::{AllocationMethod, CollarAction};
 use lockstep_control::run::Commands;
 use lockstep_runtime::notation::Decimal;
 use std::sync::mpsc::{Receiver, TryRecvError};

@@ -4,7 +4,7 @@
 use crate::checks::auditor::Auditor;
 use crate::invariant::{Invariant, Violation};
 use crate::message::{Key, StreamMessage};
-use lockstep_api::config::JOURNAL_DIRECTORY;
+use lockstep_config::JOURNAL_DIRECTORY;
 use lockstep_journal::LogTail;
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};

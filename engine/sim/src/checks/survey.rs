@@ -2,7 +2,7 @@
 //! recovery.
 
 use crate::machine::SEGMENT_BYTES;
-use lockstep_api::config::JOURNAL_DIRECTORY;
+use lockstep_config::JOURNAL_DIRECTORY;
 use lockstep_journal::archive::{Archive, ArchiveKind};
 use lockstep_journal::segment::{segment_file_length, segment_number};
 use lockstep_journal::storage::{MemoryStorage, Storage};

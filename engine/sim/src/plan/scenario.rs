@@ -2,7 +2,7 @@
 
 use crate::plan::fault::FaultKind;
 use crate::random::Random;
-use lockstep_api::config::AcknowledgementPolicy;
+use lockstep_config::AcknowledgementPolicy;
 use std::time::Duration;
 
 /// A named set of faults.

@@ -13,7 +13,7 @@ use crate::plan::aim::ClusterCommand;
 use crate::plan::fault::FaultKind;
 use crate::random::Random;
 use injection::Injection;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     self, AddNode, ChangeState, ClusterPolicy, Command, Outcome, RemoveNode, ReplaceNode, Reply, SetPolicy,
     TransferLeadership,
 };

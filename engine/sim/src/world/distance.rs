@@ -68,7 +68,7 @@ impl World {
         }
         let (sites, mbit) = (&self.distance.sites, self.distance.line.bytes_per_second / 125_000);
         self.trace.note(format_args!("the hosts are at the sites {sites:?}: {round_trip_ms} ms apart, {mbit} Mbit/s"));
-        let default = lockstep_api::config::ClusterConfig::default();
+        let default = lockstep_config::ClusterConfig::default();
         for at in 0..self.machines.len() {
             self.lay_links(at);
             self.machines[at].configure(|config| config.cluster.election_timeout_ms = default.election_timeout_ms)?;

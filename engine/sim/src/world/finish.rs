@@ -149,7 +149,7 @@ mod tests {
     use crate::message::StreamMessage;
     use crate::plan::scenario::Scenario;
     use crate::trace::Trace;
-    use lockstep_api::admin::protocol::{Command, OpenDay};
+    use lockstep_admin_api::protocol::{Command, OpenDay};
 
     /// A venue that has run for two seconds without faults.
     fn venue() -> World {

@@ -8,7 +8,7 @@ use super::faults::command_node;
 use crate::invariant::Violation;
 use crate::plan::fault::FaultKind;
 use crate::random::Random;
-use lockstep_api::admin::protocol::{BatchTransfer, Command, TransferBatch, TransferFunds};
+use lockstep_admin_api::protocol::{BatchTransfer, Command, TransferBatch, TransferFunds};
 use std::time::Duration;
 
 #[derive(Debug, Default)]

@@ -2,8 +2,8 @@
 
 use super::World;
 use crate::invariant::{Invariant, Violation};
-use lockstep_api::admin::protocol::{Command, SkipPoison};
-use lockstep_api::config::JOURNAL_DIRECTORY;
+use lockstep_admin_api::protocol::{Command, SkipPoison};
+use lockstep_config::JOURNAL_DIRECTORY;
 use lockstep_journal::storage::Storage;
 use lockstep_pipeline::poison::read_poison;
 use lockstep_storage::recovery::skip_while_stopped;

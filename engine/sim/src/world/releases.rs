@@ -6,7 +6,7 @@ use crate::plan::fault::FaultKind;
 use crate::random::Random;
 use crate::release::{CURRENT, some_release};
 use crate::venue;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     Command, FeatureEvent, FeatureGuard, FeatureTime, FeatureValue, RevertFeature, SetProtocolLevel, TransferLeadership,
 };
 use lockstep_core::{Feature, REGISTRY};

@@ -11,7 +11,7 @@ use super::World;
 use crate::invariant::{Invariant, Violation};
 use crate::plan::fault::FaultKind::{self, *};
 use crate::random::Random;
-use lockstep_api::day::{VenueDay, day_at};
+use lockstep_config::venue_day::{VenueDay, day_at};
 use state_sync::{StateSync, Swap};
 use std::time::Duration;
 use usage::Usage;

@@ -7,7 +7,7 @@ use super::faults::command_node;
 use crate::invariant::Violation;
 use crate::plan::fault::FaultKind;
 use crate::random::Random;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     Command, DefineRule, FeatureEvent, FeatureGuard, FeatureTime, FeatureValue, RevertFeature, RuleValue, SetRuleFields,
 };
 use lockstep_core::{StateMachine, StoredRule};

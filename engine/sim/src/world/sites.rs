@@ -13,7 +13,7 @@ use crate::machine::{Machine, Role};
 use crate::plan::fault::FaultKind;
 use crate::random::Random;
 use crate::venue;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     AcceptedLoss, AddNode, ChangeState, Command, Outcome, PromoteNode, RemoveNode, Reply, SwitchSite,
     TransferLeadership,
 };

@@ -15,7 +15,7 @@ use crate::repair::Missing;
 use crate::replay::Replayer;
 use crate::streams::{DayReaders, DayStreams, StreamExtent, StreamOwner};
 use apply::{MembersRecord, Replay, Replayed};
-use lockstep_api::config::{Config, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
+use lockstep_config::{Config, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_core::StateMachine;
 use lockstep_core::inspect::SessionView;
 use lockstep_journal::directory::{

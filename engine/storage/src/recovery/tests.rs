@@ -13,8 +13,8 @@ mod streams;
 use super::*;
 use crate::snapshot::{SnapshotAgent, SnapshotRequest, StateCopy, take};
 use crate::stream_agent::{StreamSink, StreamStore};
-use lockstep_api::config::{Config, SnapshotConfig, definition, journal_directory, stream_directory};
-use lockstep_api::proposals;
+use lockstep_config::proposals;
+use lockstep_config::{Config, SnapshotConfig, definition, journal_directory, stream_directory};
 use lockstep_core::Capacity;
 use lockstep_journal::directory::{FormatOptions, HardState, format};
 use lockstep_journal::segment::segment_name;
@@ -70,9 +70,9 @@ const FORMAT: FormatOptions = FormatOptions {
 
 /// A small venue; `data` is the content of its section `[data]`.
 fn config(data: &str) -> Config {
-    let password = lockstep_api::config::hash_password(
+    let password = lockstep_config::hash_password(
         &lockstep_wire::soup::Password::new("secret").unwrap(),
-        lockstep_api::config::HashCost::CHEAP,
+        lockstep_config::HashCost::CHEAP,
     );
     let text = format!(
         "[data]\n{data}\

@@ -8,7 +8,7 @@ use super::gauges::NewestSnapshot;
 use super::scrub::Scrub;
 use super::state_copy::StateCopy;
 use super::trial::{Trial, TrialRequest};
-use lockstep_api::config::SnapshotConfig;
+use lockstep_config::SnapshotConfig;
 use lockstep_core::Capacity;
 use lockstep_journal::LogBuffer;
 use lockstep_journal::directory::JournalMeta;

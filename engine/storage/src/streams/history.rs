@@ -10,7 +10,7 @@ use super::LiveStreams;
 use super::live::RolledDirectories;
 use super::retained::{PastDays, PastFile, StreamCursor};
 use super::retention::{days, prune};
-use lockstep_api::config::{AgentName, FEED_DIRECTORY, StreamsConfig};
+use lockstep_config::{AgentName, FEED_DIRECTORY, StreamsConfig};
 use lockstep_journal::repair::FileName;
 use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_journal::stream::{DayEnd, SealProgress, StreamDay, StreamError, StreamReader, StreamScan};

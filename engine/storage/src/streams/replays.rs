@@ -4,7 +4,7 @@
 //! wait for that, so the open day has a worker of its own.
 
 use super::readers::{DAY_STEP, DayReaders};
-use lockstep_api::config::AgentName;
+use lockstep_config::AgentName;
 use lockstep_journal::storage::Storage;
 use lockstep_journal::stream::{StreamDay, StreamProgress};
 use lockstep_pipeline::status::Status;

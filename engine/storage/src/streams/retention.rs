@@ -1,6 +1,6 @@
 //! Names, lists and prunes the stream directories of trading days.
 
-use lockstep_api::config::StreamsConfig;
+use lockstep_config::StreamsConfig;
 use lockstep_journal::BootId;
 use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_journal::stream::{DayEnd, StreamDay};

@@ -4,9 +4,9 @@
 /// The state machine applies or rejects its records.
 pub mod admin_request {
     use crate::bytes::Aligned;
-    use lockstep_api::admin::frame::{FrameReader, REQUEST_LENGTH_MAX, write_frame};
-    use lockstep_api::admin::protocol::{Command, Request};
-    use lockstep_api::config::definition::signed;
+    use lockstep_admin_api::frame::{FrameReader, REQUEST_LENGTH_MAX, write_frame};
+    use lockstep_admin_api::protocol::{Command, Request};
+    use lockstep_config::definition::signed;
     use lockstep_control::admin::commands::translate;
     use lockstep_core::StateMachine;
     use lockstep_record::batch::BatchKind;

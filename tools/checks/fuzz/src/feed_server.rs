@@ -1,7 +1,7 @@
 //! Fuzz target for the feed server: TCP bytes and retransmission requests from a hostile client.
 
 use crate::bytes::Script;
-use lockstep_api::config::FeedConfig;
+use lockstep_config::FeedConfig;
 use lockstep_core::Capacity;
 use lockstep_feed::{FeedDay, Mark, Output, StreamId};
 use lockstep_journal::directory::JournalMeta;

@@ -5,8 +5,8 @@ pub mod apply_orders;
 pub mod apply_raw;
 
 use crate::bytes::{Aligned, Script};
-use lockstep_api::config::date_of;
-use lockstep_api::config::{DayConfig, definition};
+use lockstep_config::date_of;
+use lockstep_config::{DayConfig, definition};
 use lockstep_core::{ApplyError, Bounds, Capacity, Feature, StateMachine};
 use lockstep_record::batch::BatchKind;
 use lockstep_record::codes::allocation_method;

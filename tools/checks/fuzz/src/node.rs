@@ -3,8 +3,8 @@
 /// Any text is rejected with a message, or parses to a configuration that survives printing and
 /// parsing again.
 pub mod config {
-    use lockstep_api::config::{Config, DefinitionFile};
-    use lockstep_api::proposals::{self, VenueDefinition};
+    use lockstep_config::proposals::{self, VenueDefinition};
+    use lockstep_config::{Config, DefinitionFile};
 
     pub fn run(data: &[u8]) {
         let Ok(text) = std::str::from_utf8(data) else {
@@ -39,7 +39,7 @@ pub mod config {
              \"$argon2id$v=19$m=64,t=1,p=1$YWFhYWFhYWE$bWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWE\"\n\
              [[instrument]]\nid = 1\nsymbol = \"X\"\ntick_size = 0.0001\nlot_size = 1\n"
         );
-        let broker = include_str!("../../../../engine/api/tests/golden/0.4.0/broker.toml");
+        let broker = include_str!("../../../../engine/admin-api/tests/golden/0.4.0/broker.toml");
         vec![small.into(), whole.into(), broker.into()]
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, write_key};
 use crate::venue::VenueDir;
-use lockstep_api::config::GatewayConfig;
+use lockstep_config::GatewayConfig;
 use lockstep_harness::process::{START_MAX, VenueError, VenueProcess, free_addresses};
 use lockstep_runtime::counters::{CounterId, read_counter};
 use std::fmt::Display;

@@ -1,8 +1,8 @@
 //! Adds a standby to a test cluster, and waits for it.
 
 use crate::cluster::Cluster;
-use lockstep_api::admin::client::AdminClient;
-use lockstep_api::admin::protocol::ChangeState;
+use lockstep_admin_api::client::AdminClient;
+use lockstep_admin_api::protocol::ChangeState;
 use lockstep_harness::standby::{StandbyError, add_until};
 use lockstep_runtime::counters::CounterId;
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
 //! A test venue: a small configuration without the preset's features, in a directory of its own.
 
-use lockstep_api::config::{HashCost, hash_password};
 use lockstep_client::request::symbol;
+use lockstep_config::{HashCost, hash_password};
 use lockstep_harness::child::WithDeadline;
 use lockstep_harness::flow::{Flow, FlowError, Instrument};
 use lockstep_harness::model::options::SymbolOptions;

@@ -6,7 +6,7 @@
 use super::connection::NodeConnection;
 use super::outcome::Names;
 use crate::output;
-use lockstep_api::admin::protocol::{Command, FirmDetail, IdOrName, ShowFirm};
+use lockstep_admin_api::protocol::{Command, FirmDetail, IdOrName, ShowFirm};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::escaped;
 

@@ -4,11 +4,11 @@ use super::connection::NodeConnection;
 use super::{ClientOptions, confirm, print, table, with_verification_hint};
 use crate::output;
 use clap::Args;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     ApplyDefinition, ChangeKind, Command, CommandResult, DEFINITION_LENGTH_MAX, Difference, ExportedDefinition,
     RecordOutcome,
 };
-use lockstep_api::config::DefinitionFile;
+use lockstep_config::DefinitionFile;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::escaped;
 use std::io::Read;

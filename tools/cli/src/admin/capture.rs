@@ -3,7 +3,7 @@
 use super::connection::NodeConnection;
 use crate::output::{print_error, printed, write_code};
 use clap::Args;
-use lockstep_api::admin::protocol::{Command, PacketsView};
+use lockstep_admin_api::protocol::{Command, PacketsView};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::fs::OpenOptions;
 use std::io::{self, Write};

@@ -11,12 +11,11 @@ use super::{ClientOptions, append, confirm, execute, outcome, print, table};
 use crate::journal::{self, commands::loss::LossArguments};
 use change_deadline::ChangeDeadline;
 use clap::{Args, Subcommand};
-use lockstep_api::admin::client::AdminClient;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::client::AdminClient;
+use lockstep_admin_api::protocol::{
     ChangeState, ClusterCommand, ClusterPolicy, ClusterView, Command, MembershipChange, PolicyView, RemoveNode,
     SetPolicy, SkipPoison, StatusView,
 };
-use lockstep_api::config;
 use lockstep_control::admin::{identity, own_uid};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_pipeline::journal::storage_code;
@@ -171,7 +170,7 @@ fn skip(options: &ClientOptions, connection: &mut NodeConnection<'_>, sequence: 
     let Some(config) = config.filter(|config| !config.cluster.is_enabled()) else {
         return send();
     };
-    let directory = config::journal_directory(&config);
+    let directory = lockstep_config::journal_directory(&config);
     crate::output::announce_target(&directory);
     let journal = DirectStorage::open(&directory);
     let journal = journal.map_err(|e| Fatal::new(storage_code(&e), e.to_string()))?;

@@ -6,7 +6,7 @@ use super::ClientOptions;
 use super::connection::{NodeConnection, not_found};
 use super::table::trade_text;
 use crate::prompt::{confirm_effect, is_terminal, is_yes, prompt};
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     BandView, BookView, ClusterView, Command, FeatureView, FirmDetail, IdOrName, InstrumentDetail, LEVELS_MAX,
     MassCancel, SessionDetail, SessionView, ShowBook, ShowFirm, ShowInstrument, ShowSession, ShowTrade, StatusView,
     TradeView,

@@ -4,8 +4,8 @@ pub(crate) mod socket;
 pub mod startup;
 
 use super::{ClientOptions, LONG_TIMEOUT, TIMEOUT, client_fatal};
-use lockstep_api::admin::client::{AdminClient, ClientError};
-use lockstep_api::admin::protocol::{Command, IdempotencyKey, ProblemCode, Reply, Request, UnexpectedReply};
+use lockstep_admin_api::client::{AdminClient, ClientError};
+use lockstep_admin_api::protocol::{Command, IdempotencyKey, ProblemCode, Reply, Request, UnexpectedReply};
 use lockstep_control::admin::socket::os::peer_of;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use startup::{Purpose, Startup};

@@ -3,7 +3,7 @@
 use crate::config_file::ConfigFile;
 use crate::output::{print, print_error};
 use clap::Args;
-use lockstep_api::config::GatewayConfig;
+use lockstep_config::GatewayConfig;
 use lockstep_runtime::counters::{COUNTERS, CountersView};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::{Table, escaped};

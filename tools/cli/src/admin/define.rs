@@ -1,7 +1,7 @@
 //! `lockstep admin define …`: creates a definition, or changes the given fields of an existing one.
 
 use clap::Subcommand;
-use lockstep_api::admin::protocol::{AdminCommand, DefineFirm, DefineInstrument, DefineSession};
+use lockstep_admin_api::protocol::{AdminCommand, DefineFirm, DefineInstrument, DefineSession};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 
 #[derive(Clone, Subcommand)]

@@ -10,7 +10,7 @@ use crate::journal::{self, ArchiveArguments, RehearseArguments, parse_setting};
 use crate::output::print_error;
 use change::{confirm, revert, show_orders};
 use clap::{Args, Subcommand};
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     ClusterView, Command, FeatureChecked, FeatureCommand, FeatureOperators, FeatureValue, FeatureView, MemberView,
     NodeCapabilities, SetFeatureOperators, StatusView,
 };

@@ -8,12 +8,12 @@ use crate::config_file::TRADING_PATHS;
 use crate::trading_api::{RunningApi, find_config};
 use crate::{output, password};
 use clap::Args;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     Command, CommandResult, DefineSession, FirmDetail, IdOrName, SessionDetail, SessionView, SetLimits, ShowFirm,
     ShowSession,
 };
-use lockstep_api::config::definition::{SelfTradeMode, SessionFields};
-use lockstep_api::config::values::api_key;
+use lockstep_config::definition::{SelfTradeMode, SessionFields};
+use lockstep_config::values::api_key;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_web::trading::{Config, KeyKind, MasterKey, MasterKeys};
 use serde_json::json;

@@ -40,8 +40,8 @@ use clap::{Args, Subcommand};
 use connection::NodeConnection;
 use connection::startup::Purpose;
 use define::Define;
-use lockstep_api::admin::client::ClientError;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::client::ClientError;
+use lockstep_admin_api::protocol::{
     AdminCommand, Command, CommandResult, FirmDetail, IdempotencyKey, Problem, ProblemCode, SessionDetail, ShowCommand,
     ShowFirm, ShowSession,
 };

@@ -7,7 +7,7 @@ use super::table::{self, detail::labelled};
 use crate::journal::print::fields;
 use crate::output::counted;
 use clap::ValueEnum;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     AdminCommand, Applied, BalanceView, CommandResult, DefineSession, Disable, IdOrName, MassCancel, RecordOutcome,
     SetBypass, SetLimits, SetProtection, State, TransferFunds,
 };

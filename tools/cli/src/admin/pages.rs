@@ -1,7 +1,7 @@
 //! Joins the pages of queries that have their own cursor: a session's orders and a book's levels.
 
 use super::connection::NodeConnection;
-use lockstep_api::admin::protocol::{BookView, Command, LEVELS_MAX, OrdersView, ShowBook, ShowOrders};
+use lockstep_admin_api::protocol::{BookView, Command, LEVELS_MAX, OrdersView, ShowBook, ShowOrders};
 use lockstep_runtime::fatal::Fatal;
 
 /// A session's open orders, up to the limit of the query.

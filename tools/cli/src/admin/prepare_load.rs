@@ -10,7 +10,7 @@ use super::{ClientOptions, LONG_TIMEOUT, print, table};
 use crate::password;
 use crate::prompt::confirm_effect;
 use clap::Args;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     AccountView, CapacityView, ClusterView, Command, CommandResult, DefineFirm, DefineSession, FeatureOperators,
     FirmView, IdOrName, MassCancel, SessionView, ShowBalances, StatusView, TransferFunds, TransferOutcome,
 };

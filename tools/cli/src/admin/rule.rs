@@ -9,7 +9,7 @@ use crate::journal::parse_setting;
 use crate::output::{print_error, shown};
 use crate::rule::{diagnostic, read};
 use clap::{ArgGroup, Args, Subcommand};
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     Command, CommandResult, DefineRule, FeatureValue, FirmView, IdOrName, InstrumentView, RecordOutcome, RuleStateView,
     RuleStatus, RuleValue, RuleView, SetRuleFields, ShowRuleState,
 };

@@ -2,7 +2,7 @@
 
 use super::connection::{NodeConnection, query_first};
 use super::{ClientOptions, table};
-use lockstep_api::admin::protocol::{Command, FeatureValue, FeatureView, RevertFeature, RuleStatus, RuleView};
+use lockstep_admin_api::protocol::{Command, FeatureValue, FeatureView, RevertFeature, RuleStatus, RuleView};
 use lockstep_control::admin::{check_state_is_kept, rule_schemas};
 use lockstep_core::Feature;
 use lockstep_rule::Rule;

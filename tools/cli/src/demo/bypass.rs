@@ -7,8 +7,8 @@
 use super::latency::{self, Cores};
 use super::output::{log_line, print_line, print_table};
 use super::{BUILD_NOTE, DemoError, SEED, SESSIONS, TIMEOUT, log_changes, single_node, stop, verify_streams};
-use lockstep_api::admin::client::AdminClient;
-use lockstep_api::admin::protocol::{BypassStatus, Command, SetBypass};
+use lockstep_admin_api::client::AdminClient;
+use lockstep_admin_api::protocol::{BypassStatus, Command, SetBypass};
 use lockstep_bench::load::report::LoadReport;
 use lockstep_bench::measure::latency::{Summary, us};
 use lockstep_bench::measure::stats::median;

@@ -3,7 +3,7 @@
 use super::output::log_line;
 use super::{DemoError, market};
 use crate::password;
-use lockstep_api::config::GatewayConfig;
+use lockstep_config::GatewayConfig;
 use lockstep_harness::child::WithDeadline;
 use lockstep_harness::process::{VenueError, create_run_dir, free_addresses};
 use lockstep_journal::storage::Volatility;

@@ -1,8 +1,8 @@
 //! Compares the number of API keys with the limits of the node and the gateway that they must pass.
 
 use super::finding::Finding;
-use lockstep_api::admin::protocol::SessionView;
-use lockstep_api::config::{BypassChoice, Config, GatewayConfig, NetworkConfig, connections_with_keys_max};
+use lockstep_admin_api::protocol::SessionView;
+use lockstep_config::{BypassChoice, Config, GatewayConfig, NetworkConfig, connections_with_keys_max};
 
 const NAME: &str = "API key limits";
 

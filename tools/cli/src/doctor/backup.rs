@@ -1,7 +1,7 @@
 //! Checks that the node has a continuous backup, and that it would survive the loss of the data disk.
 
 use super::finding::Finding;
-use lockstep_api::config::{Config, default_archive_directory};
+use lockstep_config::{Config, default_archive_directory};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 

@@ -4,8 +4,8 @@
 use super::finding::Finding;
 use super::host::Host;
 use crate::tuning::nic::NET;
-use lockstep_api::admin::client::has_listener;
-use lockstep_api::config::{AgentName, BypassChoice, Config};
+use lockstep_admin_api::client::has_listener;
+use lockstep_config::{AgentName, BypassChoice, Config};
 use lockstep_xdp::{PreflightFinding, PreflightStatus, nic_of, run_preflight};
 use std::net::{IpAddr, SocketAddr};
 
@@ -139,7 +139,7 @@ fn translate(nic: &str, finding: PreflightFinding, plan: &BypassPlan) -> Finding
 mod tests {
     use super::super::finding::Status;
     use super::*;
-    use lockstep_api::config::Config;
+    use lockstep_config::Config;
 
     /// Regression: for a venue listening on IPv6, `doctor` advised setting the interface name,
     /// which did not enable bypass either.

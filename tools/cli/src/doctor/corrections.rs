@@ -2,9 +2,9 @@
 
 use super::finding::Finding;
 use crate::admin::table::feature::{CORRECTIONS_REMEDY, corrections_off};
-use lockstep_api::admin::client::AdminClient;
-use lockstep_api::admin::protocol::{Command, FeatureView};
-use lockstep_api::config::{AcknowledgementPolicy, Config, JOURNAL_DIRECTORY};
+use lockstep_admin_api::client::AdminClient;
+use lockstep_admin_api::protocol::{Command, FeatureView};
+use lockstep_config::{AcknowledgementPolicy, Config, JOURNAL_DIRECTORY};
 use lockstep_core::Feature;
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 
 use super::finding::Finding;
 use super::host::Host;
-use lockstep_api::admin::protocol::MemberView;
+use lockstep_admin_api::protocol::MemberView;
 use std::net::IpAddr;
 use std::process::Command;
 

@@ -2,10 +2,10 @@
 //! avoids all of them (docs/reference/limits.md, "What an attack costs").
 
 use super::finding::Finding;
-use lockstep_api::admin::client::AdminClient;
-use lockstep_api::admin::protocol::{Command, ExportedDefinition, SetCapacity};
-use lockstep_api::config::definition::InstrumentFields;
-use lockstep_api::config::{Config, DefinitionFile, InstrumentConfig, JOURNAL_DIRECTORY};
+use lockstep_admin_api::client::AdminClient;
+use lockstep_admin_api::protocol::{Command, ExportedDefinition, SetCapacity};
+use lockstep_config::definition::InstrumentFields;
+use lockstep_config::{Config, DefinitionFile, InstrumentConfig, JOURNAL_DIRECTORY};
 use lockstep_core::POSITIONS_MAX;
 use std::time::Duration;
 

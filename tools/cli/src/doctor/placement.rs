@@ -8,7 +8,7 @@ use crate::tuning::layout::Layout;
 use crate::tuning::nic::{Nic, client_interface};
 use crate::tuning::settings::{IRQBALANCE_COMMAND, Settings};
 use crate::tuning::topology::{Cores, Topology, list, read_cores};
-use lockstep_api::config::{AgentName, Config, Idle, ThreadConfig};
+use lockstep_config::{AgentName, Config, Idle, ThreadConfig};
 
 const LAYOUT: &str = "layout";
 const RETUNE: &str = "lockstep init --tuned --config FILE";

@@ -5,7 +5,7 @@ pub mod upgrade;
 use crate::config_file::ConfigFile;
 use crate::upgrade::self_test;
 use clap::{Args, Subcommand};
-use lockstep_api::config::GatewayConfig;
+use lockstep_config::GatewayConfig;
 use lockstep_gateway_process::{self as gateway, Control, Host, Predecessor, Start};
 use lockstep_net::Driver;
 use lockstep_runtime::event_log;

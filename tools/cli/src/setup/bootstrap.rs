@@ -6,7 +6,7 @@ use super::node_file::{KEY_NAME, NodeFile, Setting, integer};
 use super::written::{Content, Written};
 use super::{exists, first_start, io_fatal, random_key, refused, system, trading};
 use clap::Args;
-use lockstep_api::config::{ClusterNode, Config};
+use lockstep_config::{ClusterNode, Config};
 use lockstep_runtime::fatal::Fatal;
 use lockstep_runtime::notation::Table;
 use std::fs;
@@ -184,7 +184,7 @@ fn has_own_data(config: &Config) -> bool {
 mod tests {
     use super::*;
     use clap::Parser;
-    use lockstep_api::config::GatewayConfig;
+    use lockstep_config::GatewayConfig;
 
     #[derive(Parser)]
     struct Line {

@@ -5,7 +5,7 @@
 //! apply to the previous configuration of a machine whose `join` was interrupted.
 
 use super::{io_fatal, sync_parent, write_private};
-use lockstep_api::config::{Config, journal_directory};
+use lockstep_config::{Config, journal_directory};
 use lockstep_journal::directory::META_NAME;
 use lockstep_runtime::fatal::Fatal;
 use std::fs;

@@ -2,7 +2,7 @@
 
 use super::host::{Endpoint, FIX_METRICS_PORT, FIX_PORT, bound, local};
 use super::{refused, system};
-use lockstep_api::config::HostPort;
+use lockstep_config::HostPort;
 use lockstep_runtime::fatal::Fatal;
 use std::net::{Ipv4Addr, SocketAddr};
 

@@ -4,7 +4,7 @@
 use super::host::{Endpoint, GATEWAY_MONITOR_PORT, bound, local};
 use super::written::{Content, Written};
 use super::{exists, fix, io_fatal, random_key, refused, system, trading};
-use lockstep_api::config::{Config, GATEWAY_CLIENTS_MAX, GATEWAY_PORT, GatewayConfig, HostPort};
+use lockstep_config::{Config, GATEWAY_CLIENTS_MAX, GATEWAY_PORT, GatewayConfig, HostPort};
 use lockstep_runtime::fatal::Fatal;
 use lockstep_runtime::notation::Table;
 use std::fs::{self, DirBuilder};

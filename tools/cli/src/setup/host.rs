@@ -1,6 +1,6 @@
 //! A node's addresses on the command line: `HOST[:PORT][/HOST[:PORT]]`, first for peers, then for clients.
 
-use lockstep_api::config::{ClusterNode, HostPort, MONITOR_PORT};
+use lockstep_config::{ClusterNode, HostPort, MONITOR_PORT};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::str::FromStr;

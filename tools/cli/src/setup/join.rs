@@ -9,8 +9,8 @@ use super::{first_start, gateways, io_fatal, refused, rename, set_aside, sync, s
 use crate::config_file::{ConfigFile, DEFAULT_PATHS};
 use crate::output::{announce_target, print};
 use clap::Args;
-use lockstep_api::admin::protocol::JoinView;
-use lockstep_api::config::{ClusterIds, ClusterNode, Config, journal_directory};
+use lockstep_admin_api::protocol::JoinView;
+use lockstep_config::{ClusterIds, ClusterNode, Config, journal_directory};
 use lockstep_runtime::fatal::Fatal;
 use std::fmt::Write;
 use std::fs;

@@ -2,7 +2,7 @@
 
 use super::host::{CLIENT_PORT, FEED_PORTS, MONITOR_PORTS, bound};
 use super::{io_fatal, refused};
-use lockstep_api::config::{ClusterNode, Config, MonitorConfig};
+use lockstep_config::{ClusterNode, Config, MonitorConfig};
 use lockstep_runtime::fatal::Fatal;
 use std::fmt;
 use std::net::SocketAddr;

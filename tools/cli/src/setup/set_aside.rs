@@ -3,10 +3,10 @@
 //! That node's log may have diverged, so it cannot be continued. Nothing is deleted: `cluster loss` and auditors read
 //! it.
 
-use lockstep_api::config::{
+use lockstep_cluster::fencing::{marker, timeline};
+use lockstep_config::{
     ASIDE, ClusterIds, Config, default_archive_directory, feed_directory, journal_directory, stream_directory,
 };
-use lockstep_cluster::fencing::{marker, timeline};
 use lockstep_journal::directory::{HardStateLoad, read_meta};
 use lockstep_journal::storage::DirectStorage;
 use std::path::{Path, PathBuf};

@@ -5,7 +5,7 @@
 use super::node_file::NodeFile;
 use super::{io_fatal, sync};
 use crate::config_file::{DEFAULT_PATHS, FIX_PATHS, GATEWAY_PATHS};
-use lockstep_api::config::Config;
+use lockstep_config::Config;
 use lockstep_runtime::fatal::Fatal;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;

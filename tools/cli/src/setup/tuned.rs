@@ -6,7 +6,7 @@ use crate::tuning::host::Host;
 use crate::tuning::nic::{Nic, client_interface};
 use crate::tuning::text::{MARKER, Tuning};
 use crate::tuning::topology::{CPU, Topology};
-use lockstep_api::config::Config;
+use lockstep_config::Config;
 use lockstep_runtime::fatal::Fatal;
 use std::fs;
 use std::ops::Range;
@@ -110,7 +110,7 @@ fn span_of(table: &Table) -> Option<Range<usize>> {
 mod tests {
     use super::*;
     use crate::tuning::fixtures;
-    use lockstep_api::config::AgentName;
+    use lockstep_config::AgentName;
     use std::os::unix::fs::{PermissionsExt, symlink};
 
     const HEAD: &str = "# Ours.\n[data]\ndirectory = 'd' # here\n#log_buffer = 'b'\n\n";

@@ -1,7 +1,7 @@
 //! The NIC of the clients: the devices below a bond, bridge or VLAN, their NUMA nodes and their IRQs.
 
 use super::host::Host;
-use lockstep_api::config::Config;
+use lockstep_config::Config;
 use std::collections::BTreeSet;
 
 pub const NET: &str = "/sys/class/net";

@@ -6,7 +6,7 @@ use super::layout::{Layout, usable_count};
 use super::nic::Nic;
 use super::settings::{IRQBALANCE_COMMAND, Settings, idle_command};
 use super::topology::{PhysicalCore, Topology, list};
-use lockstep_api::config::{AgentName, Config};
+use lockstep_config::{AgentName, Config};
 
 /// The first line of the generated comment, by which the next run finds it.
 pub const MARKER: &str = "# Thread layout, written by `lockstep init --tuned`.";

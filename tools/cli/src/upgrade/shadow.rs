@@ -9,7 +9,7 @@ use crate::upgrade::restart::Binary;
 use crate::upgrade::scratch::Scratch;
 use crate::upgrade::self_test;
 use clap::Args;
-use lockstep_api::config::{Config, journal_directory};
+use lockstep_config::{Config, journal_directory};
 use lockstep_journal::directory::{META_NAME, read_meta};
 use lockstep_journal::snapshot::{self, SnapshotFile, SnapshotInfo};
 use lockstep_journal::storage::DirectStorage;

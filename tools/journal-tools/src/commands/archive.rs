@@ -11,7 +11,7 @@ use crate::read::progress::Progress;
 use crate::read::walk::{Break, Location, Visitor, walk};
 use crate::replay::extent::Extent;
 use clap::{ArgGroup, Args};
-use lockstep_api::admin::protocol::StatusView;
+use lockstep_admin_api::protocol::StatusView;
 use lockstep_cli_common::output::counted;
 use lockstep_journal::archive::retention::Retention;
 use lockstep_journal::archive::{

@@ -490,7 +490,7 @@ impl Compared {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_api::config::definition::SessionDefinition;
+    use lockstep_config::definition::SessionDefinition;
     use lockstep_core::PasswordHash;
 
     #[repr(align(8))]

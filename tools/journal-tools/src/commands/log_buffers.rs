@@ -7,7 +7,7 @@
 
 use crate::print::output::Failure;
 use clap::Args;
-use lockstep_api::config::ASIDE;
+use lockstep_config::ASIDE;
 use lockstep_journal::directory::{HardStateLoad, owner_exists, read_meta};
 use lockstep_journal::log_buffer::{DEFAULT_DIRECTORY, ObservedLogBuffer, PreviousLogBuffer, list};
 use lockstep_journal::storage::DirectStorage;

@@ -9,7 +9,7 @@ use crate::read::journal_dir::OpenedJournal;
 use crate::replay::Replayed;
 use crate::replay::stream_hash::StreamHashes;
 use clap::ValueEnum;
-use lockstep_api::admin::protocol::FEE_ACCOUNT;
+use lockstep_admin_api::protocol::FEE_ACCOUNT;
 use lockstep_core::StateMachine;
 use lockstep_core::inspect::{AssetView, BalanceView, InstrumentView, LevelView, OrderView, SessionView};
 use lockstep_record::{Amount, FirmId, InstrumentId, Scale, Side};

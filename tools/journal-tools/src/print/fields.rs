@@ -2,8 +2,8 @@
 //!
 //! Values are shown as they are in the journal, even if they are invalid in the protocol.
 
-use lockstep_api::config::definition::InstrumentFields;
-use lockstep_api::config::values::units::{FeeRate, Unit};
+use lockstep_config::definition::InstrumentFields;
+use lockstep_config::values::units::{FeeRate, Unit};
 use lockstep_record::command::visit_fields;
 use lockstep_record::field::FieldValue;
 use lockstep_record::{Kind, Part, PartTag, Policy, Record};

@@ -4,7 +4,7 @@
 
 use super::fields::word;
 use super::letters;
-use lockstep_api::config::definition::InstrumentFields;
+use lockstep_config::definition::InstrumentFields;
 use lockstep_record::{Kind, PartTag, Price, Record, ReferenceData, Scale};
 use lockstep_runtime::notation::utc::Utc;
 use lockstep_runtime::notation::{Decimal, clock_time, duration, escaped, short_price};

@@ -5,9 +5,9 @@ use crate::print::fields::{self, trimmed};
 use crate::print::letters;
 use crate::print::readable::{field, is_market};
 use crate::print::record_line::{fields_text, value_of_feature};
-use lockstep_api::admin::protocol::{FEE_ACCOUNT, IdOrName};
-use lockstep_api::config::values::api_key::KeyMark;
+use lockstep_admin_api::protocol::{FEE_ACCOUNT, IdOrName};
 use lockstep_cli_common::reasons::{cancel_reason, reject_reason};
+use lockstep_config::values::api_key::KeyMark;
 use lockstep_core::{Feature, StateMachine};
 use lockstep_feed::order_tracker::LiveOrder;
 use lockstep_pipeline::timeline;
@@ -338,7 +338,7 @@ pub fn terms(order: &LiveOrder, quantity: Quantity, price: Price) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_api::config::values::api_key::revoked_hash;
+    use lockstep_config::values::api_key::revoked_hash;
     use lockstep_record::{Currency, InstrumentId, Policy, RECORD_LENGTH_MAX, RecordWriter, Source};
 
     #[repr(align(8))]

@@ -4,7 +4,7 @@
 //! epoch by the node's host clock, except inside the admin protocol's views. **Any string may contain a client's text:
 //! never treat one as markup.**
 
-use lockstep_api::admin::protocol::{AccountView, ClusterView, FeatureView, SessionView, StatusView};
+use lockstep_admin_api::protocol::{AccountView, ClusterView, FeatureView, SessionView, StatusView};
 use serde::Serialize;
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! The caches between the node and the clients. They make the node's work independent of the number of clients.
 
 use crate::api::Section;
-use lockstep_api::admin::protocol::Problem;
+use lockstep_admin_api::protocol::Problem;
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 

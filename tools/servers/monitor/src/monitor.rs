@@ -5,7 +5,7 @@ use crate::cache::lock;
 use crate::poller::{Poller, status_pause};
 use crate::routes::{self, Caches};
 use crate::sampler;
-use lockstep_api::config::MonitorConfig;
+use lockstep_config::MonitorConfig;
 use lockstep_runtime::address_list::AddressList;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::host_port::HostPort;

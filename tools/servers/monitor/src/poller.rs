@@ -4,8 +4,8 @@
 use crate::api::{Balances, FeatureChange, Features, Session, Sessions};
 use crate::cache::{Polled, lock, unix_ms};
 use crate::reading::Reading;
-use lockstep_api::admin::client::{AdminClient, ClientError};
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::client::{AdminClient, ClientError};
+use lockstep_admin_api::protocol::{
     AccountView, ClusterView, Command, FeatureView, Problem, ProblemCode, Request, SessionView, ShowBalances,
     StatusView,
 };

@@ -7,7 +7,7 @@ use crate::pauses::order::user;
 use crate::pauses::size::Size;
 use crate::pauses::venue::{OPERATOR, Venue};
 use anyhow::{Result, ensure};
-use lockstep_api::config::definition::SessionDefinition;
+use lockstep_config::definition::SessionDefinition;
 use lockstep_core::PasswordHash;
 use lockstep_record::PartTag;
 use lockstep_record::command::AccountQuery;

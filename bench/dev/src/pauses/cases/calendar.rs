@@ -7,7 +7,7 @@ use crate::pauses::definition::instrument;
 use crate::pauses::order::{BROKER, Order, firm_code, symbol};
 use crate::pauses::venue::{OPERATOR, Venue};
 use anyhow::{Context, Result, ensure};
-use lockstep_api::config::definition::{InstrumentDefinition, record};
+use lockstep_config::definition::{InstrumentDefinition, record};
 use lockstep_core::inspect::TradingState;
 use lockstep_pipeline::timeline;
 use lockstep_record::command::{Handover, Resume, SetDayTimes, SetSchedule, SettleInstrument};

@@ -6,7 +6,7 @@ use crate::pauses::definition::{calendar, define_instruments, deposit, firm_defa
 use crate::pauses::order::{BROKER, DEEP, MAKER};
 use crate::pauses::venue::{OPERATOR, Venue};
 use anyhow::{Context, Result, ensure};
-use lockstep_api::proposals::{capacity_records, staged};
+use lockstep_config::proposals::{capacity_records, staged};
 use lockstep_core::{Capacity, TRANSFERS_KEPT_MAX, supported_features};
 use lockstep_record::FirmId;
 use lockstep_record::command::{ClusterCommand, ReportMember, SetFirmDefaults, SetMembers, SkipRecord};

@@ -12,7 +12,7 @@ mod rare;
 mod trading;
 
 use super::case::Case;
-use lockstep_api::admin::protocol::Command;
+use lockstep_admin_api::protocol::Command;
 use lockstep_record::Kind;
 
 /// The cases that remove all orders come late, so that the others share one set of them.

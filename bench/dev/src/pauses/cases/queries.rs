@@ -4,7 +4,7 @@ use crate::pauses::case::{Case, Start, case};
 use crate::pauses::order::Order;
 use crate::pauses::venue::{OPERATOR, Venue};
 use anyhow::{Context, Result};
-use lockstep_api::admin::protocol::{Command, Request};
+use lockstep_admin_api::protocol::{Command, Request};
 use lockstep_core::image::PageCursor;
 use std::time::Duration;
 

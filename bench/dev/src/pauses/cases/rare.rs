@@ -8,7 +8,7 @@ use crate::pauses::definition::{define_instruments, instrument};
 use crate::pauses::order::{BROKER, DEEP, MAKER, Order, QUANTITY, REFERENCE_PRICE, TAKER, symbol};
 use crate::pauses::venue::{OPERATOR, Venue};
 use anyhow::{Context, Result, ensure};
-use lockstep_api::config::definition::InstrumentDefinition;
+use lockstep_config::definition::InstrumentDefinition;
 use lockstep_record::ouch::tif;
 use lockstep_record::{InstrumentId, Price};
 use lockstep_wire::ouch::outbound;

@@ -5,7 +5,7 @@ use crate::pauses::definition::{define_instruments, instrument, ordinary_order};
 use crate::pauses::order::{DEEP, MAKER, MARKET_PRICE, Order, QUANTITY, REFERENCE_PRICE, TAKER, symbol};
 use crate::pauses::venue::{OPERATOR, Venue};
 use anyhow::{Context, Result, ensure};
-use lockstep_api::config::definition::InstrumentDefinition;
+use lockstep_config::definition::InstrumentDefinition;
 use lockstep_core::COMMAND_RESULTS_MAX;
 use lockstep_record::command::{AccountQuery, CancelOrder, DisableEntry, EnableEntry, ModifyOrder, ReplaceOrder};
 use lockstep_record::ouch::{display, flag, price_type, side, tif};

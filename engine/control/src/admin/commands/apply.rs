@@ -3,11 +3,11 @@
 use crate::admin::context::CommandContext;
 use crate::admin::records::{malformed, refused};
 use crate::admin::views;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     Applied, ApplyDefinition, CommandResult, Difference, ExportedDefinition, Problem, ProblemCode, RecordOutcome,
 };
-use lockstep_api::config::{DefinitionFile, Invalid};
-use lockstep_api::proposals::{self, Export, Firm, Instrument, Plan, Session, Settings, VenueDefinition};
+use lockstep_config::proposals::{self, Export, Firm, Instrument, Plan, Session, Settings, VenueDefinition};
+use lockstep_config::{DefinitionFile, Invalid};
 use lockstep_core::StateMachine;
 use lockstep_pipeline::queries::{EngineQueries, PAGE_SCAN};
 use lockstep_record::Sequence;

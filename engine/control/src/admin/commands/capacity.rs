@@ -8,11 +8,11 @@ use crate::admin::context::CommandContext;
 use crate::admin::node::members;
 use crate::admin::records::{malformed, refused};
 use crate::admin::views;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     CapacityUsed, CapacityView, CommandResult, NodeMemory, Problem, ProblemCode, SetCapacity,
 };
-use lockstep_api::proposals::{capacity_records, capacity_requirements, staged};
 use lockstep_cluster::ClusterStatus;
+use lockstep_config::proposals::{capacity_records, capacity_requirements, staged};
 use lockstep_core::{Bounds, Growth, RiskBounds, StateMachine, TooSmall, balances_bytes, state_bytes};
 use lockstep_runtime::allocation::{Offer, Prefaulted, use_prefaulted};
 use std::time::Duration;

@@ -4,10 +4,10 @@ use crate::admin::context::CommandContext;
 use crate::admin::records::{kind_of, malformed};
 use crate::admin::views;
 use crate::schedule::{self, Schedule};
-use lockstep_api::admin::protocol::{Applied, CloseDayIn, CommandResult, OpenDay, Problem, ProblemCode, RecordOutcome};
-use lockstep_api::config::DayConfig;
-use lockstep_api::config::definition::record;
-use lockstep_api::day::{self, VenueDay};
+use lockstep_admin_api::protocol::{Applied, CloseDayIn, CommandResult, OpenDay, Problem, ProblemCode, RecordOutcome};
+use lockstep_config::DayConfig;
+use lockstep_config::definition::record;
+use lockstep_config::venue_day::{self, VenueDay};
 use lockstep_core::inspect::TradingState;
 use lockstep_record::command::{DayClose, Handover};
 use lockstep_record::{Kind, SessionName};
@@ -22,8 +22,8 @@ impl CommandContext {
         let date = open.date;
         let now_ns = self.venue_now_ns();
         let day = match date {
-            None => day::day_at(self.schedule.calendar(), now_ns),
-            Some(date) => day::day_opened_at(self.schedule.calendar(), date, now_ns),
+            None => venue_day::day_at(self.schedule.calendar(), now_ns),
+            Some(date) => venue_day::day_opened_at(self.schedule.calendar(), date, now_ns),
         };
         let day = day.ok_or_else(|| match date {
             None => malformed("the clock is out of range"),
@@ -35,7 +35,7 @@ impl CommandContext {
         }
         let last = views::last_day(&self.queries).await?;
         if last.open && self.schedule.calendar().never_closes() {
-            let next = day::dates_from(last.date).nth(1).unwrap_or_default();
+            let next = venue_day::dates_from(last.date).nth(1).unwrap_or_default();
             // The date makes a repeated command harmless, and a mistyped one would put off all rolls until then.
             if date != Some(next) {
                 return Err(Problem::new(
@@ -53,7 +53,7 @@ impl CommandContext {
             let mut result = CommandResult::from(records);
             if takes_effect {
                 self.schedule.note_opened(day.date);
-                let at = day::clock_text(self.schedule.calendar(), day.ends_ns);
+                let at = venue_day::clock_text(self.schedule.calendar(), day.ends_ns);
                 result.notes.push(format!("the next roll is at {at}, when day {next} ends"));
             }
             return Ok(result);
@@ -101,7 +101,7 @@ impl CommandContext {
     pub(crate) async fn reopen_day(&mut self, identity: &str) -> Result<CommandResult, Problem> {
         let last = views::last_day(&self.queries).await?;
         let now_ns = self.venue_now_ns();
-        let day = day::day_opened_at(self.schedule.calendar(), last.date, now_ns);
+        let day = venue_day::day_opened_at(self.schedule.calendar(), last.date, now_ns);
         let day = day.ok_or_else(|| views::not_found("no trading day has been opened yet"))?;
         self.put_opening(&day, true, identity).await
     }
@@ -113,12 +113,12 @@ impl CommandContext {
         identity: &str,
     ) -> Result<CommandResult, Problem> {
         let last = views::last_day(&self.queries).await?;
-        let mut open = day::day_open(day);
+        let mut open = venue_day::day_open(day);
         if last.timeline != 0 && (is_reopening || day.date > last.date) {
             // The state machine derives this name itself, but the operator is shown the record.
             open.session_name = SessionName::following(&last.session_name, day.date, last.timeline);
         } else if is_reopening {
-            open.session_name = day::next_session_name(last.date, &last.session_name)
+            open.session_name = venue_day::next_session_name(last.date, &last.session_name)
                 .ok_or_else(|| malformed("the day has been reopened too many times"))?;
         } else if day.date == last.date {
             // After a roll the date's own name is unused, and the state machine would take it for a reopening.
@@ -132,7 +132,7 @@ impl CommandContext {
             )));
         }
         self.renew_suspension().await?;
-        let records = [day.times_record(identity), record(&open, &day::random_seed(&self.platform), identity)];
+        let records = [day.times_record(identity), record(&open, &venue_day::random_seed(&self.platform), identity)];
         // The times of a day that is not going to open must not take effect. The log still records the refusal.
         let is_refused = last.open || (!is_reopening && day.date <= last.date);
         let records = &records[usize::from(is_refused)..];
@@ -170,7 +170,7 @@ impl CommandContext {
             return Ok((after, Vec::new()));
         }
         let at = |at_ns: Option<u64>| match at_ns {
-            Some(at_ns) => format!("at {}", day::clock_text(wanted, at_ns)),
+            Some(at_ns) => format!("at {}", venue_day::clock_text(wanted, at_ns)),
             None => "when an operator closes it".to_owned(),
         };
         let date = day.date;
@@ -250,7 +250,7 @@ impl CommandContext {
             && !day.open
         {
             let opens = match self.schedule.opens_at_ns() {
-                Some(at_ns) => day::clock_text(self.schedule.calendar(), at_ns),
+                Some(at_ns) => venue_day::clock_text(self.schedule.calendar(), at_ns),
                 None => "when an operator opens it".to_owned(),
             };
             tracing::warn!(next = %opens, "no trading day is open: clients cannot log in");

@@ -2,13 +2,13 @@
 
 use crate::admin::records::{field, malformed, refused, unambiguous_firm_id, unsigned};
 use crate::admin::views;
-use lockstep_api::admin::protocol::{DefineFirm, DefineInstrument, DefineSession, IdOrName, Problem};
-use lockstep_api::config::definition::{
+use lockstep_admin_api::protocol::{DefineFirm, DefineInstrument, DefineSession, IdOrName, Problem};
+use lockstep_config::definition::{
     InstrumentDefinition, PermittedFirms, SessionDefinition, padded, permitted_firms, trimmed,
 };
-use lockstep_api::config::values::api_key::{self, KeyMark};
-use lockstep_api::config::{DefinitionError, Secret, parse_hash};
-use lockstep_api::proposals::{InstrumentIds, Table, VenueState};
+use lockstep_config::proposals::{InstrumentIds, Table, VenueState};
+use lockstep_config::values::api_key::{self, KeyMark};
+use lockstep_config::{DefinitionError, Secret, parse_hash};
 use lockstep_core::{FeatureLimits, PERMITTED_FIRMS_MAX, PasswordHash};
 use lockstep_record::command as body;
 

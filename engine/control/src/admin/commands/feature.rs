@@ -13,11 +13,11 @@ pub use state::{features_in, operators_in, symbol_of};
 
 use crate::admin::records::malformed;
 use crate::admin::views;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     Command, ConfirmFeature, FeatureChecked, FeatureEvent, FeatureGuard, FeatureTime, FeatureValue, FinaliseFeature,
     Problem, RevertFeature, SetFeatureOperators,
 };
-use lockstep_api::config::{DayConfig, definition};
+use lockstep_config::{DayConfig, definition};
 use lockstep_core::{AT_DAY_OPEN, Feature, GUARDS_MAX, Guard, Guarded, Guards, MEMBERS_MAX, Member, StateMachine};
 use lockstep_pipeline::queries::EngineQueries;
 use lockstep_record::command as body;

@@ -5,10 +5,8 @@ use crate::admin::context::CommandContext;
 use crate::admin::engine_state::EngineState;
 use crate::admin::records::{malformed, refused, unambiguous_firm_id};
 use crate::admin::views::{self, not_found};
-use lockstep_api::admin::protocol::{
-    Durability, FEE_ACCOUNT, Problem, ShowBalances, StoredTransferView, TransferFunds,
-};
-use lockstep_api::config::{AcknowledgementPolicy, FUNDED_UNDER_LOCAL};
+use lockstep_admin_api::protocol::{Durability, FEE_ACCOUNT, Problem, ShowBalances, StoredTransferView, TransferFunds};
+use lockstep_config::{AcknowledgementPolicy, FUNDED_UNDER_LOCAL};
 use lockstep_core::{StateMachine, TransferState};
 use lockstep_record::{Direction, FirmId, LogIndex, TransferTerms};
 use std::time::Duration;

@@ -6,7 +6,7 @@ pub use consent::{check_state_is_kept, lost_fields};
 
 use crate::admin::context::CommandContext;
 use crate::admin::views::{self, Page};
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     CommandResult, DefineRule, Problem, ProblemCode, RecordOutcome, RuleField, RuleStateView, RuleStatus, RuleValue,
     RuleView, ShowRuleState, SinceView,
 };

@@ -6,7 +6,7 @@ use crate::admin::context::CommandContext;
 use crate::admin::engine_state::EngineState;
 use crate::admin::records::{malformed, unambiguous_firm_id};
 use crate::admin::views;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     Command, CommandResult, Problem, ProblemCode, RecordOutcome, RuleValue, SetRuleFields,
 };
 use lockstep_core::{Feature, StateMachine};

@@ -6,10 +6,10 @@
 use super::apply::{log_changes, read_definition};
 use crate::admin::context::CommandContext;
 use crate::admin::node::members;
-use lockstep_api::admin::protocol::{Change, SetCapacity};
-use lockstep_api::config::definition::{activations, record};
-use lockstep_api::config::{CapacityConfig, Config, DayConfig};
-use lockstep_api::proposals::{self, OPERATOR, VenueDefinition};
+use lockstep_admin_api::protocol::{Change, SetCapacity};
+use lockstep_config::definition::{activations, record};
+use lockstep_config::proposals::{self, OPERATOR, VenueDefinition};
+use lockstep_config::{CapacityConfig, Config, DayConfig};
 use lockstep_runtime::event_log;
 
 /// Number of differing entries that the warning names.

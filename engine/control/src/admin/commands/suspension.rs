@@ -7,9 +7,9 @@
 use super::translate::state_change;
 use crate::admin::context::CommandContext;
 use crate::admin::views;
-use lockstep_api::admin::protocol::{Command, LedgerFault, Problem, ProblemCode, SetState, State};
-use lockstep_api::config::AgentName;
-use lockstep_api::config::definition::record;
+use lockstep_admin_api::protocol::{Command, LedgerFault, Problem, ProblemCode, SetState, State};
+use lockstep_config::AgentName;
+use lockstep_config::definition::record;
 use lockstep_core::inspect::{PhaseView, TradingState};
 use lockstep_core::{EntryState, StateMachine};
 use lockstep_pipeline::suspension::{end_record, halt_record, halted_record};

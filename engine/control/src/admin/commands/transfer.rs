@@ -9,7 +9,7 @@ use crate::admin::context::CommandContext;
 use crate::admin::engine_state::EngineState;
 use crate::admin::records::transfer_record;
 use crate::admin::views;
-use lockstep_api::admin::protocol::{CancelTransfer, Command, CommandResult, Problem, RecordOutcome, TransferOutcome};
+use lockstep_admin_api::protocol::{CancelTransfer, Command, CommandResult, Problem, RecordOutcome, TransferOutcome};
 use lockstep_core::{StateMachine, StoredTransfer, TransferState, inspect};
 use lockstep_record::event::Refusal;
 use lockstep_record::{Amount, Currency, Kind, TransferTerms};

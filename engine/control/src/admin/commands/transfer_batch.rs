@@ -8,10 +8,10 @@ use crate::admin::context::CommandContext;
 use crate::admin::identity::has_transfer_role;
 use crate::admin::records::{malformed, refused, transfer_record};
 use crate::admin::views;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     BATCH_TRANSFERS_MAX, BatchResult, BatchTransfer, Problem, ProblemCode, TransferBatch, TransferOutcome,
 };
-use lockstep_api::config::definition::Requirement;
+use lockstep_config::definition::Requirement;
 use lockstep_core::{Features, StateMachine};
 use lockstep_record::{Amount, AmountError, Direction, FirmId, SERIES_MAX, TransferTerms};
 

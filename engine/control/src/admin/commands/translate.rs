@@ -6,18 +6,18 @@
 use super::{define, feature};
 use crate::admin::records::{firm_id, malformed, refused, transfer_record, unambiguous_firm_id, unsigned};
 use crate::admin::views::{self, not_found};
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     Auction, Command, Disable, IdOrName, MassCancel, NextState, Problem, Scope, SetLimits, SetSchedule, SetState,
     SettleInstrument, StartAuction, State,
 };
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     BookDifference, CancelTransfer, SetPosition, SetProtection, SetRate, SetReferencePrice, TransferBetween,
     TransferFunds,
 };
-use lockstep_api::config::definition::{InstrumentDefinition, Requirement, record};
-use lockstep_api::config::values::real::{common_exponent, exponent_part, units};
-use lockstep_api::config::{LimitsConfig, NotionalConfig, PrecisionConfig};
-use lockstep_api::proposals::{self, VenueState};
+use lockstep_config::definition::{InstrumentDefinition, Requirement, record};
+use lockstep_config::proposals::{self, VenueState};
+use lockstep_config::values::real::{common_exponent, exponent_part, units};
+use lockstep_config::{LimitsConfig, NotionalConfig, PrecisionConfig};
 use lockstep_record::codes::{entry_state, scope};
 use lockstep_record::command as body;
 use lockstep_record::{Amount, Currency, Direction, FirmId, Price, Scale, TransferTerms};

@@ -2,7 +2,7 @@
 //! cycles.
 
 use crate::admin::views;
-use lockstep_api::admin::protocol::{Problem, ProblemCode};
+use lockstep_admin_api::protocol::{Problem, ProblemCode};
 use lockstep_runtime::task::Steps;
 use lockstep_xdp::{BypassCommand, BypassReport, BypassRequests, BypassView};
 use std::time::Duration;

@@ -3,7 +3,7 @@
 //! **Invariant:** only an address that this host once had can be lost. Any other may belong to a NAT gateway or a load
 //! balancer.
 
-use lockstep_api::config::NetworkConfig;
+use lockstep_config::NetworkConfig;
 use lockstep_runtime::platform::Interface;
 use std::net::IpAddr;
 
@@ -61,7 +61,7 @@ impl ClientInterface {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_api::config::Config;
+    use lockstep_config::Config;
 
     /// Checks a host that first has `eth1` with 10.0.0.1, then loses its carrier, then the address. Returns which
     /// checks fail.

@@ -1,6 +1,6 @@
 //! The state from which a node last copied the credentials and the calendar.
 
-use lockstep_api::config::{DayConfig, DayOpening};
+use lockstep_config::{DayConfig, DayOpening};
 use lockstep_core::{Calendar, StateMachine};
 use lockstep_order_entry::passwords::Passwords;
 use lockstep_record::Sequence;

@@ -1,7 +1,7 @@
 //! The requests that a node holds for the leader. `forward` moves them through their stages.
 
 use crate::admin::response::error;
-use lockstep_api::admin::protocol::{Problem, ProblemCode, Request};
+use lockstep_admin_api::protocol::{Problem, ProblemCode, Request};
 use lockstep_raft::NodeId;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

@@ -1,6 +1,6 @@
 //! Keeps polled commands from flooding the event log.
 
-use lockstep_api::admin::protocol::{MembershipChange, Outcome, Reply};
+use lockstep_admin_api::protocol::{MembershipChange, Outcome, Reply};
 
 /// The last reply to a command that is polled until it completes. `lockstep cluster replace` polls
 /// five times a second, for as long as it takes to set up a machine.
@@ -27,7 +27,7 @@ impl RepeatFilter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_api::admin::protocol::ChangeState;
+    use lockstep_admin_api::protocol::ChangeState;
 
     /// Regression: `cluster add` waited for a machine, and wrote five lines a second to the event log.
     #[test]

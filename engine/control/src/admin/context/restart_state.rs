@@ -1,6 +1,6 @@
 //! What the control worker keeps for the commands in `restart` and `upgrade`.
 
-use lockstep_api::admin::protocol::{ReportUpgrade, RestartNode, RestartView};
+use lockstep_admin_api::protocol::{ReportUpgrade, RestartNode, RestartView};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

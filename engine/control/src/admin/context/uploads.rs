@@ -2,7 +2,7 @@
 
 use crate::admin::records::malformed;
 use crate::admin::views;
-use lockstep_api::admin::protocol::{DEFINITION_LENGTH_MAX, Problem, UploadDefinition, upload_name};
+use lockstep_admin_api::protocol::{DEFINITION_LENGTH_MAX, Problem, UploadDefinition, upload_name};
 use std::collections::VecDeque;
 
 /// The number of uploaded files that a node retains. A further one replaces the oldest.
@@ -62,7 +62,7 @@ impl Uploads {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_api::admin::protocol::{ApplyDefinition, ProblemCode};
+    use lockstep_admin_api::protocol::{ApplyDefinition, ProblemCode};
 
     #[test]
     fn uploads_are_verified_repeatable_and_bounded() {

@@ -7,8 +7,8 @@
 
 use crate::admin::context::CommandContext;
 use crate::admin::submit::RESULT_TIMEOUT;
-use lockstep_api::admin::protocol::{Command, Problem, ProblemCode};
-use lockstep_api::config::definition::record;
+use lockstep_admin_api::protocol::{Command, Problem, ProblemCode};
+use lockstep_config::definition::record;
 use lockstep_pipeline::status::audit::AuditEntry;
 use lockstep_record::PartTag;
 use lockstep_record::command::ClusterCommand;

@@ -7,7 +7,7 @@
 use crate::admin::context::CommandContext;
 use crate::admin::records::malformed;
 use crate::admin::views;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     BypassLink, BypassSession, BypassStatus, ENTRIES_MAX, PacketsView, Problem, ProblemCode, SetBypass,
 };
 use lockstep_net::BypassLabel;

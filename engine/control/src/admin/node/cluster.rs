@@ -4,7 +4,7 @@
 use super::gateway_keys;
 use crate::admin::context::CommandContext;
 use crate::admin::views::timed_out;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     AcceptedLoss, ChangeState, ClusterPolicy, ClusterView, DigestView, FencedView, GatewayView, MemberView,
     MembershipChange, NodeRole, PolicyView, Problem, ProblemCode, PromoteNode, PromotionView, SetPolicy, SwitchSite,
     SwitchView, SyncProgress, TransferLeadership, TransferView,

@@ -2,7 +2,7 @@
 //!
 //! A node that is not connected has reported no keys, and is left out.
 
-use lockstep_api::admin::protocol::{MemberView, Problem, ProblemCode};
+use lockstep_admin_api::protocol::{MemberView, Problem, ProblemCode};
 use lockstep_cluster::ClusterStatus;
 use lockstep_cluster::keys::Fingerprint;
 use lockstep_raft::NodeId;

@@ -1,10 +1,10 @@
 //! Collects what a new node needs from the cluster, so that only the key has to be copied to it.
 
 use crate::admin::context::CommandContext;
-use lockstep_api::admin::protocol::{JoinPeer, JoinView};
-use lockstep_api::config::values::units::{Bytes, Milliseconds, Unit};
-use lockstep_api::config::{ClusterConfig, JournalConfig};
+use lockstep_admin_api::protocol::{JoinPeer, JoinView};
 use lockstep_cluster::ClusterStatus;
+use lockstep_config::values::units::{Bytes, Milliseconds, Unit};
+use lockstep_config::{ClusterConfig, JournalConfig};
 use lockstep_raft::{AcknowledgePolicy, NodeId};
 
 impl CommandContext {

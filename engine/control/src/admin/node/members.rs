@@ -6,11 +6,11 @@
 
 use crate::admin::context::CommandContext;
 use crate::admin::views;
-use lockstep_api::admin::protocol::{Command, FeatureValue, NodeCapabilities, Problem};
-use lockstep_api::config::definition::record;
-use lockstep_api::proposals::OPERATOR;
+use lockstep_admin_api::protocol::{Command, FeatureValue, NodeCapabilities, Problem};
 use lockstep_cluster::BuildVersion;
 use lockstep_cluster::protocol::{capabilities, members};
+use lockstep_config::definition::record;
+use lockstep_config::proposals::OPERATOR;
 use lockstep_core::{Feature, MEMBERS_MAX, Member, REGISTRY, StateMachine};
 use lockstep_pipeline::queries::EngineQueries;
 use lockstep_raft::{Membership, NodeId};

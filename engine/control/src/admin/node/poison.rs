@@ -1,7 +1,7 @@
 //! Skips a poison record: one at which all nodes hold, because applying it aborts the process.
 
 use crate::admin::context::CommandContext;
-use lockstep_api::admin::protocol::{CommandResult, Problem, ProblemCode};
+use lockstep_admin_api::protocol::{CommandResult, Problem, ProblemCode};
 use lockstep_pipeline::poison::skip_record;
 
 fn refused(what: impl std::fmt::Display) -> Problem {

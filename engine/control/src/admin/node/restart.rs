@@ -8,7 +8,7 @@ use super::gateway_keys;
 use crate::admin::context::CommandContext;
 use crate::admin::context::restart_state::{Grant, ProbationState, Turns};
 use crate::admin::records::malformed;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     Problem, ProblemCode, RESTART_WAIT_MS_MAX, RestartNode, RestartState, RestartStatus, RestartView, TakeRestartTurn,
     TransferLeadership,
 };

@@ -9,7 +9,7 @@ use crate::admin::context::CommandContext;
 use crate::admin::context::restart_state::Commands;
 use crate::admin::records::malformed;
 use crate::admin::submit::RESULT_TIMEOUT;
-use lockstep_api::admin::protocol::{Problem, ProblemCode, ReportUpgrade, UpgradeReport, UpgradeStage, UpgradeView};
+use lockstep_admin_api::protocol::{Problem, ProblemCode, ReportUpgrade, UpgradeReport, UpgradeStage, UpgradeView};
 use lockstep_core::BACK_OUT_COMMAND;
 use lockstep_pipeline::status::audit::AuditEntry;
 use lockstep_pipeline::status::upgrade_status::short_hash;

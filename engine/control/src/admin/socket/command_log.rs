@@ -3,8 +3,8 @@
 use crate::admin::context::CommandContext;
 use crate::admin::identity::operator_name;
 use crate::admin::views;
-use lockstep_api::admin::protocol::{Command, Outcome, Problem, ProblemCode, RecordOutcome, Reply};
-use lockstep_api::config::Peer;
+use lockstep_admin_api::protocol::{Command, Outcome, Problem, ProblemCode, RecordOutcome, Reply};
+use lockstep_config::Peer;
 use lockstep_runtime::notation::{WITHHELD, without_hashes};
 
 /// Rate limit for logging denied requests: this burst, then one per period. Any local user can

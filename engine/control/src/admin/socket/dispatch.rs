@@ -6,13 +6,12 @@ use crate::admin::engine_state::EngineState;
 use crate::admin::records::{kind_name, kind_of, malformed};
 use crate::admin::views;
 use crate::admin::views::Page;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     Applied, BackupView, Command, CommandResult, CounterView, DayView, LedgerFault, NodeRole, Outcome, Problem,
     ProblemCode, RecordOutcome, Reply, Scope, SetPosition, SetReferencePrice, SetState, SettleInstrument,
     SnapshotState, SnapshotView, State, StatusView,
 };
-use lockstep_api::config;
-use lockstep_api::config::AcknowledgementPolicy;
+use lockstep_config::AcknowledgementPolicy;
 use lockstep_core::{StateMachine, inspect};
 use lockstep_pipeline::queries;
 use lockstep_record::Kind;
@@ -455,6 +454,6 @@ fn applied(record: &[u8], result: Option<queries::RecordResult>, reason: Option<
             Some(result) if cancels_at_once && result.refusal.is_none() => result.orders_canceled,
             _ => None,
         },
-        record: hex::encode(config::definition::redacted(record)),
+        record: hex::encode(lockstep_config::definition::redacted(record)),
     }
 }

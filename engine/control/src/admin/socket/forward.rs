@@ -9,10 +9,10 @@ use crate::admin::context::CommandContext;
 use crate::admin::context::forwarder::{Call, Pending, Stage, Ticket};
 use crate::admin::identity;
 use crate::admin::response::error;
-use lockstep_api::admin::protocol::{Command, Problem, ProblemCode, Request};
-use lockstep_api::config::AgentName;
+use lockstep_admin_api::protocol::{Command, Problem, ProblemCode, Request};
 use lockstep_cluster::forwarding::{AdminMessage, ChannelEvent, TRANSFERS_MAX};
 use lockstep_cluster::protocol::control::AdminKind;
+use lockstep_config::AgentName;
 use lockstep_raft::NodeId;
 use std::sync::Arc;
 

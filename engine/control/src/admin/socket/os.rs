@@ -1,7 +1,7 @@
 //! System calls for the admin socket that the standard library lacks: peer credentials and hang-up
 //! detection.
 
-use lockstep_api::config::Peer;
+use lockstep_config::Peer;
 use lockstep_net::kernel::sockopt;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::io;

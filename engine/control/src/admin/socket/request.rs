@@ -5,7 +5,7 @@ use crate::admin::commands::{feature, transfer};
 use crate::admin::context::CommandContext;
 use crate::admin::response::response;
 use crate::admin::views;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     Applied, Command, CommandResult, Outcome, Problem, ProblemCode, RecordOutcome, Request,
 };
 use lockstep_core::StateMachine;

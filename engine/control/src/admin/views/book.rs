@@ -1,7 +1,7 @@
 //! Shows the price levels of a book, as deep as requested, in pages.
 
 use super::{definition, find_instrument, lower, not_found, timed_out};
-use lockstep_api::admin::protocol::{BookView, LEVELS_MAX, LevelView, Problem, ProblemCode, ShowBook};
+use lockstep_admin_api::protocol::{BookView, LEVELS_MAX, LevelView, Problem, ProblemCode, ShowBook};
 use lockstep_core::StateMachine;
 use lockstep_core::inspect::{DepthView, TradingState};
 use lockstep_pipeline::queries::EngineQueries;

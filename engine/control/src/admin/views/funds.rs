@@ -5,7 +5,7 @@
 
 use super::risk::firm_id;
 use super::{PAGE_IDS_MAX, Page, capacity, not_found, text, timed_out};
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     AccountView, AssetSupply, BalanceView, ENTRIES_MAX, FEE_ACCOUNT, PENDING_TRANSFERS_MAX, PendingTransfer, Problem,
     ShowBalances, SupplyView,
 };

@@ -3,11 +3,11 @@
 use super::{
     Page, by_id, capacity, find_instrument, instrument_at, letter, lower, names, not_found, scan, text, timed_out,
 };
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     BandView, DefineInstrument, HaltedAuctionView, InstrumentDetail, InstrumentView, OutcomeView, Problem,
     ShowStatistics, StatisticsView,
 };
-use lockstep_api::config::definition::{CollarAction, Expiry, InstrumentDefinition};
+use lockstep_config::definition::{CollarAction, Expiry, InstrumentDefinition};
 use lockstep_core::inspect::{self, Schedule, Statistics};
 use lockstep_core::{FeatureLimits, StateMachine};
 use lockstep_pipeline::queries::EngineQueries;

@@ -1,7 +1,7 @@
 //! Shows a session's live orders, in pages.
 
 use super::{letter, not_found, session_id, text, timed_out};
-use lockstep_api::admin::protocol::{ORDERS_MAX, OrderCursor, OrderView, OrdersView, Problem, ShowOrders};
+use lockstep_admin_api::protocol::{ORDERS_MAX, OrderCursor, OrderView, OrdersView, Problem, ShowOrders};
 use lockstep_core::inspect;
 use lockstep_pipeline::queries::{EngineQueries, PAGE_ENTRIES};
 use lockstep_record::event::UserRef;

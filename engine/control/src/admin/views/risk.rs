@@ -3,11 +3,11 @@
 use super::{
     Page, by_id, capacity, find_instrument, firm_view, id_named, not_found, refusal_text, text, timed_out, unknown_firm,
 };
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     ExposureView, FirmDetail, IdOrName, LimitsView, PositionView, Problem, ProblemCode, ShowFirm, ShowPositions,
     TradeSideView, TradeView,
 };
-use lockstep_api::config::LimitsConfig;
+use lockstep_config::LimitsConfig;
 use lockstep_core::{Exposure, Limits, Notional, Scope, StateMachine, inspect};
 use lockstep_pipeline::queries::{EngineQueries, PAGE_ENTRIES};
 use lockstep_record::Scale;

@@ -2,17 +2,17 @@
 
 use super::risk::{LimitUsage, limits_view};
 use super::{Page, by_id, capacity, id_named, lower, names, not_found, text, timed_out, unknown_user};
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     IdOrName, Problem, ProtectionView, SessionDetail, SessionView, ShowSession, ThrottleView,
 };
-use lockstep_api::config::definition::SelfTradeMode;
+use lockstep_config::definition::SelfTradeMode;
 use lockstep_core::{PERMITTED_FIRMS_MAX, StateMachine, inspect};
 use lockstep_core::{QUANTITY_DECIMALS, Scope};
 use lockstep_pipeline::queries::{EngineQueries, PAGE_SCAN};
 use lockstep_record::SessionId;
 use lockstep_runtime::notation::Decimal;
 
-use lockstep_api::config::values::api_key::KeyMark;
+use lockstep_config::values::api_key::KeyMark;
 use std::collections::BTreeMap;
 
 #[derive(Clone, Copy)]

@@ -10,7 +10,7 @@ mod streams;
 use super::{Authenticator, FeedServerAgent, FeedServerSetup, Verdict};
 use crate::shared::Shared;
 use crate::store::{FeedStore, StoreQueue, StoreWorker};
-use lockstep_api::config::FeedConfig;
+use lockstep_config::FeedConfig;
 use lockstep_core::Capacity;
 use lockstep_feed::{Checkpoint, FeedDay, Output, StreamId};
 use lockstep_journal::BootId;

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::server::standby::AWAIT_STANDBY;
-use lockstep_api::admin::protocol::Durability;
+use lockstep_admin_api::protocol::Durability;
 use lockstep_pipeline::status::{AppliedDigest, Status};
 use lockstep_record::LogIndex;
 

@@ -6,7 +6,7 @@ use crate::machine::{Machine, SEGMENT_BYTES};
 use crate::plan::fault::FaultKind;
 use crate::random::Random;
 use crate::world::World;
-use lockstep_api::config::JOURNAL_DIRECTORY;
+use lockstep_config::JOURNAL_DIRECTORY;
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::segment::segment_name;

@@ -8,7 +8,7 @@ use crate::machine::Machine;
 use crate::plan::fault::FaultKind;
 use crate::random::Random;
 use crate::world::World;
-use lockstep_api::config::{JOURNAL_DIRECTORY, STREAM_DIRECTORY};
+use lockstep_config::{JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::repair::first_header;
 use lockstep_journal::segment::segment_name;

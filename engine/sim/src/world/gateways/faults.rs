@@ -6,7 +6,7 @@ use crate::plan::fault::FaultKind;
 use crate::random::Random;
 use crate::venue;
 use crate::world::faults::command_node;
-use lockstep_api::admin::protocol::{Command, Disable, DisconnectSession};
+use lockstep_admin_api::protocol::{Command, Disable, DisconnectSession};
 use lockstep_net::Link;
 use std::time::Duration;
 

@@ -10,7 +10,7 @@ use crate::machine::{Machine, SEGMENT_BYTES};
 use crate::plan::fault::FaultKind;
 use crate::random::Random;
 use crate::world::feed::compare_checksum;
-use lockstep_api::config::{JOURNAL_DIRECTORY, STREAM_DIRECTORY};
+use lockstep_config::{JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::state_sync::{StateSyncReceiver, StateSyncSender};
 use lockstep_journal::storage::{FaultPlan, MemoryStorage, Storage};

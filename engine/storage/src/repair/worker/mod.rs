@@ -16,7 +16,7 @@ use crate::snapshot::Backoff;
 use crate::streams::LiveStreams;
 use history::{History, Next};
 use inventory::Inventory;
-use lockstep_api::config::JournalConfig;
+use lockstep_config::JournalConfig;
 use lockstep_journal::LogBuffer;
 use lockstep_journal::repair::{FileName, READ_LENGTH, Window};
 use lockstep_journal::segment::segment_name;

@@ -6,7 +6,7 @@ use crate::admin::connection::NodeConnection;
 use crate::admin::{ClientOptions, print, table};
 use crate::setup::join::command_line;
 use clap::Args;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     AddNode, ChangeState, ClusterView, Command, MemberView, MembershipChange, RemoveNode, ReplaceNode, SwitchSite,
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};

@@ -4,7 +4,7 @@ use crate::admin::connection::NodeConnection;
 use crate::admin::table::site::{split_brain_warning, stale_warning, time_step};
 use crate::admin::{ClientOptions, print, table};
 use crate::prompt::{is_terminal, is_yes, prompt};
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     ClusterPolicy, ClusterView, Command, LedgerFault, PromoteNode, PromotionView, Reply, Scope, SwitchSite, SwitchView,
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};

@@ -7,7 +7,7 @@ use crate::admin::rule_state::with_consent_checked;
 use crate::admin::{ClientOptions, print, table, with_verification_hint};
 use crate::output::print_error;
 use crate::prompt::{confirm_effect, is_terminal, is_yes, prompt};
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     Command, CommandResult, ConfirmFeature, FeatureChecked, FeatureOperators, FeatureOrders, FeatureValue, FeatureView,
     PendingAction, PendingChange, RecordOutcome, RevertFeature, RuleView, ShowFeatureOrders,
 };

@@ -1,7 +1,7 @@
 //! Chooses the instruments of a load test, and a price and a quantity for each.
 
 use crate::admin::connection::NodeConnection;
-use lockstep_api::admin::protocol::{Command, InstrumentDetail, InstrumentView, ShowInstrument};
+use lockstep_admin_api::protocol::{Command, InstrumentDetail, InstrumentView, ShowInstrument};
 use lockstep_runtime::fatal::Fatal;
 use lockstep_runtime::notation::Decimal;
 use serde::Serialize;

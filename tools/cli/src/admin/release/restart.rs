@@ -5,7 +5,7 @@ use crate::admin::{ClientOptions, print};
 use crate::output::print_error;
 use crate::upgrade::restart::releases::{self, NodeRelease};
 use crate::upgrade::restart::{Binary, MainProcess, summary};
-use lockstep_api::admin::protocol::{Command, RestartNode, RestartState, RestartStatus, RestartView, StatusView};
+use lockstep_admin_api::protocol::{Command, RestartNode, RestartState, RestartStatus, RestartView, StatusView};
 use lockstep_cluster::BuildVersion;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::process::signals;

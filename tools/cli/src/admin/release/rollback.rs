@@ -14,7 +14,7 @@ use crate::output::print_error;
 use crate::timeout::parse_timeout;
 use crate::upgrade::restart::{Binary, releases, shown, summary};
 use clap::Args;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     ClusterView, Command, FeatureView, MemberView, RestartNode, RestartState, RestartStatus, RestartView, UpgradeStage,
     UpgradeView,
 };

@@ -17,12 +17,12 @@ use crate::output::print_error;
 use crate::timeout::parse_timeout;
 use crate::upgrade::restart::{Binary, probation, releases, shown, summary};
 use clap::Args;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     ClusterView, Command, FeatureView, RESTART_WAIT_MS_MAX, RestartNode, RestartState, RestartStatus, RestartView,
     StatusView, UpgradeStage, parse,
 };
-use lockstep_api::config::{GatewayConfig, JOURNAL_DIRECTORY};
 use lockstep_cluster::BuildVersion;
+use lockstep_config::{GatewayConfig, JOURNAL_DIRECTORY};
 use lockstep_gateway_process::{Turn, TurnWatch, request_upgrade};
 use lockstep_pipeline::status::upgrade_status::short_hash;
 use lockstep_runtime::fatal::{ExitCode, Fatal};

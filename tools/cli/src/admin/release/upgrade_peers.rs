@@ -7,8 +7,8 @@
 //! **Invariant:** a command that has seen another node's restart does not take the turn before it knows the outcome.
 
 use crate::output::print_error;
-use lockstep_api::admin::client::{AdminClient, ClientError};
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::client::{AdminClient, ClientError};
+use lockstep_admin_api::protocol::{
     ClusterView, Command, NodeCapabilities, ProblemCode, Reply, ReportUpgrade, ReturnRestartTurn, TakeRestartTurn,
     UnexpectedReply, UpgradeStage, UpgradeView,
 };
@@ -327,7 +327,7 @@ pub fn names(nodes: impl IntoIterator<Item = u64>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_api::admin::protocol::UpgradeReport;
+    use lockstep_admin_api::protocol::UpgradeReport;
 
     const HOUR_MS: u64 = 3_600_000;
 

@@ -1,6 +1,6 @@
 //! The state of kernel bypass as text.
 
-use lockstep_api::admin::protocol::{BypassLink, BypassStatus};
+use lockstep_admin_api::protocol::{BypassLink, BypassStatus};
 use lockstep_runtime::notation::Table;
 
 pub fn status(view: &BypassStatus) -> String {

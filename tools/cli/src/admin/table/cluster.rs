@@ -1,7 +1,7 @@
 //! Formats the cluster status.
 
 use super::site;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     BackupView, ClusterPolicy, ClusterView, DigestView, GatewayView, LedgerFault, MemberView, NodeRole, SyncProgress,
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -439,7 +439,7 @@ fn hint(view: &ClusterView) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_api::admin::protocol::FencedView;
+    use lockstep_admin_api::protocol::FencedView;
 
     fn member(node: u64, quorum_survives: bool) -> MemberView {
         MemberView {

@@ -1,12 +1,12 @@
 //! Prints all details of one entry, and positions, balances and statistics.
 
 use super::{optional, pairs, yes};
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     AccountView, AssetSupply, Durability, FirmDetail, HaltedAuctionView, InstrumentDetail, LimitsView, PositionView,
     ProtectionView, SessionDetail, StatisticsView, StoredTransferView, SupplyView,
 };
-use lockstep_api::config::definition::Expiry;
-use lockstep_api::config::definition::{ScheduleTimes, entries};
+use lockstep_config::definition::Expiry;
+use lockstep_config::definition::{ScheduleTimes, entries};
 use lockstep_record::Amount;
 use lockstep_runtime::notation;
 use lockstep_runtime::notation::utc::Utc;

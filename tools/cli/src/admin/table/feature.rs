@@ -1,7 +1,7 @@
 //! Formats the replies to feature commands.
 
 use super::pairs;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     FeatureChecked, FeatureGuard, FeatureOperators, FeatureOrders, FeatureTime, FeatureValue, FeatureView, IdOrName,
     NodeCapabilities, PendingAction, PendingChange, PendingTransfer,
 };

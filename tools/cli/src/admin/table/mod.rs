@@ -8,7 +8,7 @@ pub mod rule;
 pub mod site;
 
 use crate::upgrade::restart::summary;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     BookView, CapacityView, CommandResult, CounterView, DayView, FeedState, FeedView, FirmView, InstrumentView,
     LedgerFault, LevelView, NodeRole, ObstructedView, OrderView, RecordOutcome, Reply, RestartState, RestartView,
     SessionView, StatusView, TradeView, TransferView,

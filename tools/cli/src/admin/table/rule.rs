@@ -1,7 +1,7 @@
 //! Formats order rules and their state.
 
 use crate::rule::diagnostic::printable;
-use lockstep_api::admin::protocol::{RuleField, RuleStateView, RuleStatus, RuleView};
+use lockstep_admin_api::protocol::{RuleField, RuleStateView, RuleStatus, RuleView};
 use lockstep_runtime::notation::utc::Utc;
 use lockstep_runtime::notation::{Table, escaped};
 

@@ -1,7 +1,7 @@
 //! The disaster recovery lines of `cluster status`: the current RPO, and each standby's readiness
 //! for failover.
 
-use lockstep_api::admin::protocol::{ClusterView, FencedView, MemberView, PromotionView};
+use lockstep_admin_api::protocol::{ClusterView, FencedView, MemberView, PromotionView};
 use lockstep_runtime::clock::{SKEW_NS_MAX, signed_span};
 
 /// A standby with more replication lag than this is not keeping up.

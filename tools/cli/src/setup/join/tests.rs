@@ -1,8 +1,8 @@
 use super::*;
 use clap::Parser;
-use lockstep_api::admin::protocol::JoinPeer;
-use lockstep_api::config::{feed_directory, stream_directory};
+use lockstep_admin_api::protocol::JoinPeer;
 use lockstep_cluster::fencing::{marker, timeline};
+use lockstep_config::{feed_directory, stream_directory};
 use lockstep_journal::directory::{HardStateFile, JournalMeta, read_meta};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_runtime::fatal::ExitCode;

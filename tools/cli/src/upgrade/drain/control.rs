@@ -4,7 +4,7 @@
 //! user.
 
 use super::Handler;
-use lockstep_api::admin::client::connect_within;
+use lockstep_admin_api::client::connect_within;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

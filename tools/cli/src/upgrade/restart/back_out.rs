@@ -10,8 +10,8 @@
 use super::binary::{Binary, shown};
 use super::record;
 use crate::output::print_error;
-use lockstep_api::admin::protocol::{BackOutView, RestartState, RestartView};
-use lockstep_api::config::{FEED_DIRECTORY, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
+use lockstep_admin_api::protocol::{BackOutView, RestartState, RestartView};
+use lockstep_config::{FEED_DIRECTORY, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::snapshot::{self, SnapshotFile};
 use lockstep_journal::storage::{DirectStorage, StorageError, remove_file};

@@ -22,8 +22,8 @@ pub use request::NodeRestarter;
 pub use supervisor::MainProcess;
 
 use crate::config_file::ConfigFile;
-use lockstep_api::admin::protocol::RestartState;
-use lockstep_api::config::{Config, SOCKET_PATH_MAX};
+use lockstep_admin_api::protocol::RestartState;
+use lockstep_config::{Config, SOCKET_PATH_MAX};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::process::signals;
 use rustix::thread::{self, CapabilitySet, CpuSet};

@@ -8,8 +8,8 @@
 //! restart.
 
 use crate::config_file::ConfigFile;
-use lockstep_api::admin::client::{AdminClient, ClientError};
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::client::{AdminClient, ClientError};
+use lockstep_admin_api::protocol::{
     ClusterView, Command, NodeCapabilities, ProblemCode, Reply, RestartStatus, RestartView, TransferLeadership,
     TransferView, UnexpectedReply,
 };

@@ -4,7 +4,7 @@
 //! It has one writer at a time: the node until it stops, then the supervisor, then a node that is not the supervisor's
 //! candidate.
 
-use lockstep_api::admin::protocol::RestartView;
+use lockstep_admin_api::protocol::RestartView;
 use lockstep_server_common::state_file;
 use serde::{Deserialize, Serialize};
 use std::path::Path;

@@ -1,6 +1,6 @@
 //! Refuses a binary that is more than one minor release away from a node (decision 0139).
 
-use lockstep_api::admin::protocol::ClusterView;
+use lockstep_admin_api::protocol::ClusterView;
 use lockstep_cluster::BuildVersion;
 use lockstep_runtime::notation::escaped;
 

@@ -6,12 +6,12 @@
 use super::binary::{Binary, shown};
 use super::probation;
 use super::{CANDIDATE_VARIABLE, PRIVILEGED, SUPERVISOR_VARIABLE, back_out, record, releases, summary};
-use lockstep_api::admin::client::{AdminClient, ClientError};
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::client::{AdminClient, ClientError};
+use lockstep_admin_api::protocol::{
     Command, Reply, RestartNode, RestartState, RestartStatus, RestartView, ReturnRestartTurn, TakeRestartTurn,
 };
-use lockstep_api::config::{Config, STREAM_DIRECTORY};
 use lockstep_cluster::BuildVersion;
+use lockstep_config::{Config, STREAM_DIRECTORY};
 use lockstep_control::admin::{ProbationState, RestartError, Restarter};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_net::Waker;

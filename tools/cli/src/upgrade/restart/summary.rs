@@ -1,6 +1,6 @@
 //! One-line descriptions of a restart, for the node's event log and for the admin commands.
 
-use lockstep_api::admin::protocol::{RestartState, RestartView};
+use lockstep_admin_api::protocol::{RestartState, RestartView};
 use lockstep_runtime::notation::escaped;
 
 /// Ends the refusal of a back-out that repeating the command cannot help.

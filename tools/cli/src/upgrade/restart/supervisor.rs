@@ -13,9 +13,9 @@ use super::{
     back_out, record, releases, setup_fatal,
 };
 use crate::output::print_error;
-use lockstep_api::admin::protocol::{RestartState, RestartView};
-use lockstep_api::config::Config;
+use lockstep_admin_api::protocol::{RestartState, RestartView};
 use lockstep_cluster::BuildVersion;
+use lockstep_config::Config;
 use lockstep_node::health::Notifier;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::escaped;

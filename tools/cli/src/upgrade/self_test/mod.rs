@@ -9,8 +9,8 @@ mod translators;
 
 use crate::setup::write_private;
 use crate::upgrade::scratch::Scratch;
-use lockstep_api::config::values::api_key;
-use lockstep_api::config::{Config, GatewayConfig, HashCost, hash_password, journal_directory};
+use lockstep_config::values::api_key;
+use lockstep_config::{Config, GatewayConfig, HashCost, hash_password, journal_directory};
 use lockstep_harness::process::{VenueError, VenueProcess};
 use lockstep_harness::time_zone::noon_zone;
 use lockstep_journal::directory::read_meta;

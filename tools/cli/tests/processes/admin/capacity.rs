@@ -8,7 +8,7 @@ use crate::support::process::binary;
 use crate::support::raw::bid;
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::{VenueDir, VenueOptions};
-use lockstep_api::config::{HashCost, hash_password};
+use lockstep_config::{HashCost, hash_password};
 use lockstep_wire::soup::Password;
 
 const SESSION: u32 = 70_000;

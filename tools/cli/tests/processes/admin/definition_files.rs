@@ -9,7 +9,7 @@ use crate::support::process::{binary, run};
 use crate::support::raw::{Packet, Raw, bid, login_packet};
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::VenueDir;
-use lockstep_api::config::{Config, HashCost, hash_password};
+use lockstep_config::{Config, HashCost, hash_password};
 use lockstep_harness::child::WithDeadline;
 use lockstep_harness::time_zone::noon_zone;
 use lockstep_wire::soup::{Login, Password};

@@ -6,8 +6,8 @@ use crate::support::fixture::{Fixture, LAYOUT, assert_exit, plan, segments, stop
 use crate::support::process::run;
 use crate::support::raw::{Raw, bid};
 use crate::venue::{VenueDir, VenueOptions};
-use lockstep_api::config::DayConfig;
-use lockstep_api::day;
+use lockstep_config::DayConfig;
+use lockstep_config::venue_day;
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
@@ -182,8 +182,8 @@ fn history_shows_scheduler_and_retired_overrides() {
     let calendar: DayConfig = toml::from_str(&section).expect("a calendar");
     let today = crate::support::admin::json(directory, &["show", "day"])["date"].as_u64();
     let today = u32::try_from(today.expect("a date")).expect("a date");
-    let ends_ns = day::venue_day(&calendar, today).expect("today").ends_ns;
-    let tomorrow = day::day_at(&calendar, ends_ns + 2 * 3_600_000_000_000).expect("tomorrow");
+    let ends_ns = venue_day::venue_day(&calendar, today).expect("today").ends_ns;
+    let tomorrow = venue_day::day_at(&calendar, ends_ns + 2 * 3_600_000_000_000).expect("tomorrow");
     admin(&["close-day"]);
     let date = tomorrow.date.to_string();
     admin(&["open-day", "--date", &date, "--note", "ben"]);

@@ -6,8 +6,8 @@ use crate::support::fixture::{Fixture, plan, stop_cleanly};
 use crate::support::process::run;
 use crate::support::raw::{Raw, bid, order};
 use crate::venue::{VenueDir, VenueOptions};
-use lockstep_api::admin::client::AdminClient;
-use lockstep_api::admin::protocol::{BookView, Command, ShowBook};
+use lockstep_admin_api::client::AdminClient;
+use lockstep_admin_api::protocol::{BookView, Command, ShowBook};
 use lockstep_record::Scale;
 use lockstep_record::Side;
 use lockstep_runtime::notation::Decimal;
@@ -274,7 +274,7 @@ fn show_book_paginates_to_last_level() {
         };
         operator.ask(Command::ShowBook(show), None).expect("a book")
     };
-    let prices = |levels: &[lockstep_api::admin::protocol::LevelView]| -> Vec<u64> {
+    let prices = |levels: &[lockstep_admin_api::protocol::LevelView]| -> Vec<u64> {
         levels.iter().map(|level| units(level.price)).collect()
     };
     // Continues from a price without orders, and from the last price.

@@ -5,8 +5,8 @@ use crate::support::fixture::{Fixture, LAYOUT, plan, stop_cleanly};
 use crate::support::process::{binary, run};
 use crate::support::raw::{Raw, Witness, bid};
 use crate::venue::{VenueDir, VenueOptions};
-use lockstep_api::admin::client::AdminClient;
-use lockstep_api::admin::protocol::{Command, InstrumentView, ShowOrders};
+use lockstep_admin_api::client::AdminClient;
+use lockstep_admin_api::protocol::{Command, InstrumentView, ShowOrders};
 use lockstep_harness::child::WithDeadline;
 use serde_json::Value;
 use std::io::{Read, Write};
@@ -85,7 +85,7 @@ fn order_pagination_survives_cancels() {
         client.receive_for(b'A', user_ref);
     }
     let mut operator = AdminClient::connect(&directory.admin_socket()).expect("a socket");
-    let mut page = |after| -> lockstep_api::admin::protocol::OrdersView {
+    let mut page = |after| -> lockstep_admin_api::protocol::OrdersView {
         let ask = ShowOrders { session: 1.into(), after, limit: Some(20) };
         operator.ask(Command::ShowOrders(ask), None).expect("orders")
     };
@@ -337,7 +337,7 @@ fn pipelined_requests_do_not_starve_another_connection() {
     let send = |mut stream: &UnixStream, count: usize| {
         let request = br#"{"version":0,"command":{"set_grace":{"grace_ns":1000000000}}}"#;
         let mut frames = Vec::new();
-        (0..count).for_each(|_| lockstep_api::admin::frame::write_frame(&mut frames, request));
+        (0..count).for_each(|_| lockstep_admin_api::frame::write_frame(&mut frames, request));
         stream.write_all(&frames).expect("write");
     };
     let next_sequence = |mut stream: &UnixStream| {

@@ -7,7 +7,7 @@ use crate::support::raw::{Packet, Raw, bid, login_packet};
 use crate::support::wait::{TIMEOUT, wait_for, wait_until};
 use data_encoding::BASE64;
 use hmac::{Hmac, KeyInit, Mac};
-use lockstep_api::config::{HashCost, hash_password};
+use lockstep_config::{HashCost, hash_password};
 use lockstep_harness::child::{Running, WithDeadline};
 use lockstep_harness::process::{VenueProcess, free_addresses};
 use lockstep_runtime::process::signals;

@@ -9,7 +9,7 @@ use crate::support::process::from_environment;
 use crate::support::raw::login_packet;
 use crate::support::wait::TIMEOUT;
 use crate::venue::{VenueDir, VenueOptions};
-use lockstep_api::config::{HashCost, hash_password};
+use lockstep_config::{HashCost, hash_password};
 use lockstep_harness::process::VenueProcess;
 use lockstep_runtime::counters::CounterId;
 use lockstep_wire::soup::Password;

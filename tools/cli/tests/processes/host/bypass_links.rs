@@ -7,7 +7,7 @@ use crate::support::handover::{Rig, trade};
 use crate::support::process::{binary, succeed};
 use crate::support::wait::wait_until;
 use crate::venue::VenueOptions;
-use lockstep_api::admin::protocol::{BypassStatus, Command as AdminCommand};
+use lockstep_admin_api::protocol::{BypassStatus, Command as AdminCommand};
 use lockstep_bench::preset::{Preset, Service};
 use lockstep_runtime::counters::CounterId;
 use lockstep_xdp::VirtualWire;

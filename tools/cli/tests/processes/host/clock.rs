@@ -5,7 +5,7 @@ use crate::support::fixture::{Fixture, assert_exit, plan, stop_cleanly};
 use crate::support::process::binary;
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::VenueDir;
-use lockstep_api::config::Config;
+use lockstep_config::Config;
 use lockstep_harness::process::VenueProcess;
 use lockstep_journal::SealFields;
 use lockstep_record::batch::BatchKind;

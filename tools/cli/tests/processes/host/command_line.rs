@@ -8,7 +8,7 @@ use crate::venue::{VenueDir, VenueOptions, format};
 use argon2::Argon2;
 use argon2::password_hash::PasswordVerifier;
 use argon2::password_hash::phc::PasswordHash;
-use lockstep_api::config::Config;
+use lockstep_config::Config;
 use lockstep_harness::child::WithDeadline;
 use lockstep_wire::soup::Password;
 use std::net::TcpListener;

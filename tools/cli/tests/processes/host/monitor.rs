@@ -7,7 +7,7 @@ use crate::support::monitor::{Monitor, Response, await_message};
 use crate::support::process::{binary, run};
 use crate::support::raw::{Packet, Raw, bid, login_packet, order};
 use crate::support::wait::wait_until;
-use lockstep_api::admin::frame::FrameReader;
+use lockstep_admin_api::frame::FrameReader;
 use lockstep_record::Side;
 use lockstep_runtime::counters::CounterId;
 use lockstep_test_venues::gateway::GatewayDir;

@@ -11,7 +11,7 @@ use crate::support::restart::{AT_ONCE, Binaries, begin, restart};
 use crate::support::systemd::{FEED, Manager};
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::{VenueDir, VenueOptions};
-use lockstep_api::config::ClusterIds;
+use lockstep_config::ClusterIds;
 use lockstep_harness::child::Running;
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::storage::DirectStorage;

@@ -6,8 +6,8 @@ use crate::support::process::run;
 use crate::support::raw::Witness;
 use crate::support::wait::wait_until;
 use crate::venue::VenueOptions;
-use lockstep_api::admin::client::AdminClient;
-use lockstep_api::admin::protocol::{Command, SnapshotView};
+use lockstep_admin_api::client::AdminClient;
+use lockstep_admin_api::protocol::{Command, SnapshotView};
 use lockstep_runtime::counters::CounterId;
 use std::net::TcpListener;
 

@@ -33,7 +33,7 @@ fn the_tuned_venue_trades_and_has_its_cores_to_itself() {
     }
     let printed = run_as_written(&[SCRIPT], directory.path(), &free_port());
     assert!(printed.contains("executed: 1 AAPL at 1.00"), "{printed}");
-    let config = lockstep_api::config::Config::load(&directory.path().join("venue.toml"));
+    let config = lockstep_config::Config::load(&directory.path().join("venue.toml"));
     let pinned = config.expect("configuration").pinned_cores();
     let mut spinning = Vec::new();
     for line in printed.lines().filter_map(|it| it.strip_prefix("thread ")) {

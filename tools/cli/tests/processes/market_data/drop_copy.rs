@@ -9,7 +9,7 @@ use crate::support::guides::{blocks, free_port, run_as_written};
 use crate::support::raw::{Packet, Raw, login_packet, order};
 use crate::support::wait::wait_until;
 use crate::venue::{VenueDir, VenueOptions};
-use lockstep_api::config::{HashCost, hash_password};
+use lockstep_config::{HashCost, hash_password};
 use lockstep_harness::child::WithDeadline;
 use lockstep_harness::process::VenueProcess;
 use lockstep_record::Side;

@@ -6,7 +6,7 @@ use crate::support::fixture::plan;
 use crate::support::process::binary;
 use crate::support::wait::wait_until;
 use crate::venue::VenueOptions;
-use lockstep_api::admin::protocol::MemberView;
+use lockstep_admin_api::protocol::MemberView;
 use lockstep_harness::child::WithDeadline;
 use lockstep_harness::process::free_addresses;
 use lockstep_xdp::VirtualWire;

@@ -7,7 +7,7 @@ use crate::support::cluster::{NODES, cluster_command, leader, status, three_node
 use crate::support::process::{binary, succeed};
 use crate::support::wait::{wait_for, wait_until};
 use crate::venue::VenueDir;
-use lockstep_api::admin::protocol::ClusterPolicy;
+use lockstep_admin_api::protocol::ClusterPolicy;
 use lockstep_harness::child::WithDeadline;
 use std::io::Write;
 use std::os::unix::net::{UnixListener, UnixStream};

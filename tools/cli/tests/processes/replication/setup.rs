@@ -11,7 +11,7 @@ use crate::support::process::{assert_succeeds, shell, succeed};
 use crate::support::raw::{Packet, Raw, bid, login_packet, packet};
 use crate::support::restart::Binaries;
 use crate::support::wait::{TIMEOUT, wait_for, wait_until};
-use lockstep_api::admin::protocol::ClusterView;
+use lockstep_admin_api::protocol::ClusterView;
 use lockstep_harness::child::{Running, WithDeadline};
 use lockstep_harness::process::free_addresses;
 use lockstep_test_support::sized;

@@ -10,7 +10,7 @@ use crate::support::fixture::{assert_exit, plan};
 use crate::support::process::succeed;
 use crate::support::raw::{Raw, bid};
 use crate::support::wait::{TIMEOUT, wait_for, wait_until};
-use lockstep_api::admin::protocol::ClusterPolicy;
+use lockstep_admin_api::protocol::ClusterPolicy;
 use lockstep_harness::child::WithDeadline;
 
 /// Regression: after a site was lost, two operators independently force-promoted one standby each. Both

@@ -8,7 +8,7 @@ use crate::support::process::{assert_succeeds, binary};
 use crate::support::snapshots::{fill_a_segment, small_segments, take_on_all};
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::VenueDir;
-use lockstep_api::config::ClusterIds;
+use lockstep_config::ClusterIds;
 use lockstep_harness::child::WithDeadline;
 use lockstep_harness::process::VenueProcess;
 use lockstep_journal::directory::read_meta;

@@ -8,7 +8,7 @@ use crate::support::process::{binary, run, succeed};
 use crate::support::raw::{Raw, bid};
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::{VenueDir, VenueOptions};
-use lockstep_api::admin::protocol::NodeRole;
+use lockstep_admin_api::protocol::NodeRole;
 use lockstep_harness::child::WithDeadline;
 use lockstep_harness::process::VenueProcess;
 use lockstep_journal::directory::read_meta;

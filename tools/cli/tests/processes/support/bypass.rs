@@ -4,8 +4,8 @@ use crate::flow::Flow;
 use crate::support::fixture::plan;
 use crate::support::wait::wait_until;
 use crate::venue::VenueOptions;
-use lockstep_api::admin::client::AdminClient;
-use lockstep_api::admin::protocol::{BypassStatus, Command};
+use lockstep_admin_api::client::AdminClient;
+use lockstep_admin_api::protocol::{BypassStatus, Command};
 use lockstep_xdp::VirtualWire;
 use std::time::Duration;
 

@@ -13,7 +13,7 @@ pub fn continuous(options: VenueOptions) -> VenueOptions {
 
 pub fn roll(directory: &VenueDir) {
     let date = json(directory, &["show", "day"])["date"].as_u64().expect("a date");
-    let next = lockstep_api::day::dates_from(date as u32).nth(1).expect("a date");
+    let next = lockstep_config::venue_day::dates_from(date as u32).nth(1).expect("a date");
     good(directory, &["--yes", "open-day", "--far-ahead", "--date", &next.to_string()]);
 }
 

@@ -6,7 +6,7 @@ use crate::support::process::{assert_succeeds, binary};
 use crate::support::raw::{Raw, bid};
 use crate::support::wait::{wait_for, wait_until};
 use crate::venue::{VenueDir, VenueOptions};
-use lockstep_api::admin::protocol::ClusterView;
+use lockstep_admin_api::protocol::ClusterView;
 use lockstep_harness::child::{Running, WithDeadline};
 use lockstep_runtime::counters::CounterId;
 use std::path::Path;

@@ -11,8 +11,8 @@ use crate::support::restart::{AT_ONCE, Binaries, Trading, begin, chmod, executab
 use crate::support::snapshots::SNAPSHOTS;
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::VenueDir;
-use lockstep_api::admin::client::AdminClient;
-use lockstep_api::admin::protocol::{Command as Admin, TakeRestartTurn};
+use lockstep_admin_api::client::AdminClient;
+use lockstep_admin_api::protocol::{Command as Admin, TakeRestartTurn};
 use lockstep_harness::child::{WithDeadline, children_of};
 use lockstep_harness::process::VenueProcess;
 use lockstep_runtime::process::signals;

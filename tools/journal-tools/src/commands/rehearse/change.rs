@@ -2,9 +2,9 @@
 
 use super::RehearseArguments;
 use crate::print::output::Failure;
-use lockstep_api::admin::protocol::{FeatureValue, Problem};
-use lockstep_api::proposals::instrument_named;
+use lockstep_admin_api::protocol::{FeatureValue, Problem};
 use lockstep_cli_common::rule::diagnostic;
+use lockstep_config::proposals::instrument_named;
 use lockstep_control::admin::{NameReserved, check_in, check_rule_name, feature_in, symbol_of};
 use lockstep_core::{Feature, FeatureState, RULE_SLOTS, RuleRefusal, StateMachine};
 use lockstep_record::InstrumentId;

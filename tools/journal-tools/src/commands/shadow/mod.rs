@@ -14,10 +14,10 @@ pub use report::{ReplaySpeed, Report, WayBack};
 
 use clap::Args;
 use comparison::{Comparison, Step};
-use lockstep_api::admin::protocol::parse;
-use lockstep_api::config::{Config, counters_file, journal_directory, stream_directory};
+use lockstep_admin_api::protocol::parse;
 use lockstep_cli_common::output::shown;
 use lockstep_cli_common::output::{print, print_error};
+use lockstep_config::{Config, counters_file, journal_directory, stream_directory};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_runtime::counters::CountersView;
 use lockstep_runtime::fatal::{ExitCode, Fatal};

@@ -7,7 +7,7 @@ use crate::admin::commands::apply::read_definition;
 use crate::admin::commands::rule;
 use crate::admin::context::{CommandContext, FeatureChanged};
 use crate::admin::views;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     Applied, Command, CommandResult, FeatureChecked, PendingAction, PendingChange, Problem, ProblemCode, RecordOutcome,
     RevertFeature,
 };

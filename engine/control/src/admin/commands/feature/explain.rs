@@ -4,11 +4,11 @@
 use super::state::{FeatureSnapshot, earlier_value, target};
 use crate::admin::context::FeatureChanged;
 use crate::admin::node::members;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     Applied, Command, FeatureTime, PendingAction, PendingChange, RecordOutcome, SetRuleFields,
 };
-use lockstep_api::config::DayConfig;
-use lockstep_api::day::clock_text;
+use lockstep_config::DayConfig;
+use lockstep_config::venue_day::clock_text;
 use lockstep_core::{
     CONFIRMATION_TIME, Feature, FeatureState, GUARD_FIRMS_MAX, Guards, Planned, PreviousValue, REGISTRY, RULE_BUDGET,
     Since,

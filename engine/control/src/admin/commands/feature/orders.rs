@@ -5,7 +5,7 @@ use super::state::FeatureSnapshot;
 use super::{check, feature_of};
 use crate::admin::context::CommandContext;
 use crate::admin::views;
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     Command, FeatureChecked, FeatureOrders, FeatureOrdersRow, FeatureValue, PendingChange, Problem,
 };
 use lockstep_core::{Feature, StateMachine, operator_name};

@@ -2,7 +2,7 @@
 
 use super::state::pending_view;
 use crate::admin::views;
-use lockstep_api::admin::protocol::{Command, FeatureValue, Problem, ProblemCode};
+use lockstep_admin_api::protocol::{Command, FeatureValue, Problem, ProblemCode};
 use lockstep_core::{Feature, RULE_SLOTS, RuleStatus, StateMachine, StoredRule};
 use lockstep_pipeline::queries::EngineQueries;
 

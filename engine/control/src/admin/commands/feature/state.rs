@@ -2,7 +2,7 @@
 
 use super::{feature_of, guard_view, time_of};
 use crate::admin::views::{self, PendingTransfers};
-use lockstep_api::admin::protocol::{
+use lockstep_admin_api::protocol::{
     Applied, Command, FeatureGuard, FeatureOperators, FeatureValue, FeatureView, IdOrName, OverrideView, PendingAction,
     PendingChange, PlannedView, Problem, RuleValue, SetRuleFields, SinceView,
 };

@@ -4,7 +4,7 @@
 //! 0.4.0 cannot state its consent. So the check uses only what every release shows.
 
 use super::rule_schemas;
-use lockstep_api::admin::protocol::{Command, FeatureView, Problem, ProblemCode, RuleView};
+use lockstep_admin_api::protocol::{Command, FeatureView, Problem, ProblemCode, RuleView};
 use lockstep_core::Feature;
 use lockstep_rule::Rule;
 

@@ -3,7 +3,7 @@
 use super::super::table::{Cell, Table};
 use super::definitions::Definitions;
 use super::{Location, Out};
-use lockstep_api::admin::protocol::FEE_ACCOUNT;
+use lockstep_admin_api::protocol::FEE_ACCOUNT;
 use lockstep_core::StateMachine;
 use lockstep_record::event::{Posting, PostingKind};
 use lockstep_record::{Amount, Currency, FirmId, TransferTerms};

@@ -311,7 +311,7 @@ fn any_command(random: &mut Random, machine: &StateMachine, step: u32, [slot, fl
         25..=26 => undo_of(slot),
         27 => revert(slot),
         28..=31 => activate(flag, 1),
-        32 if step > 700 && random.below(2) == 0 => return finalise(*random.pick(&[slot, flag])),
+        32 if step > 700 && random.below(2) == 0 => return finalise([slot, flag][random.below(2) as usize]),
         32 => revert(flag),
         33 => set_rule_fields(slot, stored(random), [0, 1], "count=3"),
         34 => return roll_day(20_260_101 + step / 300 * 10_000 + step / 25 % 12 * 100 + step % 25),

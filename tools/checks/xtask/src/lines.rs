@@ -48,8 +48,7 @@ fn count(sh: &Shell, revision: &str) -> Result<Counts> {
 
 /// These rules must also hold for the directories of earlier releases.
 fn kind(path: &str) -> usize {
-    let is_support =
-        ["engine/sim/", "tools/checks/fuzz/", "tools/checks/xtask/", "/testkit", "bench/harness/", "/examples/"];
+    let is_support = ["engine/sim/", "tools/checks/", "/testkit", "bench/harness/", "/examples/"];
     if path.contains("/tests/") || path.ends_with("tests.rs") {
         TEST
     } else if is_support.iter().any(|part| path.contains(part)) {
@@ -96,7 +95,7 @@ mod tests {
             (["tools/src/main.rs", "tools/cli/src/main.rs"], PRODUCT),
             (["bench/tests/a.rs", "bench/suite/src/book/tests.rs"], TEST),
             (["bench/src/lib.rs", "bench/suite/src/lib.rs"], BENCH),
-            (["tools/testkit/src/lib.rs", "bench/testkit/src/lib.rs"], SUPPORT),
+            (["tools/testkit/src/lib.rs", "tools/checks/test-venues/src/lib.rs"], SUPPORT),
         ] {
             assert_eq!(paths.map(kind), [expected; 2], "{paths:?}");
         }

@@ -138,6 +138,10 @@ fn only_tests_use_the_test_kit() {
 /// The top-level directories with code, from the bottom up.
 const TOP_LEVEL: [&str; 5] = ["journal", "net", "engine", "bench", "tools"];
 
+/// Crates whose directory says what they are, although lower directories use them. The first has no dependency, and no
+/// binary contains the others.
+const OUTSIDE_THE_LINE: [&str; 3] = ["engine/random", "tools/checks/test-support", "tools/checks/test-venues"];
+
 /// Dev-dependencies count too.
 #[test]
 fn the_top_level_is_one_line_of_dependencies() {
@@ -150,7 +154,9 @@ fn the_top_level_is_one_line_of_dependencies() {
         let manifest = manifest(directory);
         let kinds = ["dependencies", "dev-dependencies", "build-dependencies"];
         for dependency in kinds.iter().flat_map(|kind| dependencies(&manifest, kind)) {
-            if let Some((other, ..)) = CRATES.iter().find(|row| row.1 == dependency) {
+            if let Some((other, ..)) = CRATES.iter().find(|row| row.1 == dependency)
+                && !OUTSIDE_THE_LINE.contains(other)
+            {
                 assert!(level(other) <= level(directory), "{directory} depends on {other}, which is above it");
                 crossings += usize::from(level(other) < level(directory));
             }

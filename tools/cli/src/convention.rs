@@ -26,7 +26,7 @@ const PARAPHRASES: [&str; 9] =
     ["answer", "floor", "folder", "helper", "member", "members", "program", "proofs", "trouble"];
 
 /// Every command with its path, such as `lockstep journal verify`.
-fn commands() -> Vec<(String, Command)> {
+pub fn commands() -> Vec<(String, Command)> {
     let mut root = Arguments::command();
     root.build();
     let mut pending = vec![(root.get_name().to_owned(), root)];

@@ -13,6 +13,7 @@ mod doctor;
 mod feed;
 mod fix;
 mod gateway;
+mod help;
 mod init;
 mod monitor;
 mod order;
@@ -129,7 +130,7 @@ enum Command {
     /// feed checksum with the node's. Then the running release must load a snapshot of it. SIGINT or SIGTERM ends the
     /// comparison early, with its report.
     ///
-    /// Exit codes: 0 passed; 1 something differs, or a checksum covers no order; 17 this release is too old for the
+    /// Exit codes: 0 passed; 1 something differs, or the compared records have no order; 17 this release is too old for the
     /// log; 24 the node is not running; 27 the log was trimmed.
     Shadow(upgrade::shadow::ShadowArguments),
     /// Upgrade this host's node or gateway to the new binary, when it is its turn
@@ -170,7 +171,11 @@ fn main() -> std::process::ExitCode {
         let path = std::env::args_os().next().unwrap_or_default();
         injected::select(&path.to_string_lossy(), std::env::var_os(injected::SELF_TEST_VARIABLE).is_some());
     }
-    let arguments = Arguments::parse();
+    let arguments = Arguments::try_parse().unwrap_or_else(|error| {
+        // Only a command line that prints help or an error pays for rendering the groups.
+        let grouped = help::grouped(Arguments::command(), "lockstep").try_get_matches();
+        grouped.err().unwrap_or(error).exit()
+    });
     let result = match arguments.command {
         Command::Bench(_) | Command::Demo(_) if arguments.config.is_some() => {
             let message = "`bench` and `demo` read no configuration: omit --config";

@@ -1,6 +1,7 @@
 //! Generates the command reference, docs/reference/cli.md, the man pages and the shell completions from the clap
 //! command tree.
 
+use crate::help;
 use crate::output::{print, write_code};
 use clap::builder::StyledStr;
 use clap::{Arg, Args, Command};
@@ -100,8 +101,12 @@ fn describe(command: &Command, parent: Option<&Command>, path: &str, page: &mut 
         |arg: &&Arg| !is_inherited(arg) && !arg.is_hide_set() && !matches!(arg.get_long(), Some("help" | "version"));
     let mut items: String = command.get_arguments().filter(is_listed).map(item).collect();
     let subcommands = || command.get_subcommands().filter(|c| c.get_name() != "help");
-    for name in subcommands().map(Command::get_name) {
-        items += &format!("- [`{name}`](#{}-{name})\n", path.replace(' ', "-"));
+    let link = |name: &str| format!("[`{name}`](#{}-{name})", path.replace(' ', "-"));
+    for (heading, names) in help::groups(path) {
+        items += &format!("- {heading}: {}\n", Vec::from_iter(names.split(' ').map(link)).join(", "));
+    }
+    for subcommand in subcommands().filter(|it| help::groups(path).is_empty() || it.is_hide_set()) {
+        items += &format!("- {}\n", link(subcommand.get_name()));
     }
     if !items.is_empty() {
         *page += &format!("\n{items}");

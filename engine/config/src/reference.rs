@@ -135,6 +135,18 @@ fn page_is_up_to_date() {
     assert!(page == expected, "docs/reference/configuration.md is stale: run this test with LOCKSTEP_BLESS=1");
 }
 
+#[test]
+fn the_keys_that_most_venues_set_exist() {
+    let page = std::fs::read_to_string(PAGE).expect("the page");
+    let generated = generated();
+    let introduction = &page[..page.find(MARKER).expect("the marker")];
+    let keys = Vec::from_iter(introduction.split("[`").filter_map(|link| Some(link.split_once("`](#")?.0)));
+    assert!(keys.len() >= 20, "{keys:?}");
+    for key in keys {
+        assert!(generated.contains(&format!("| `{key}` |")), "docs/reference/configuration.md names {key}");
+    }
+}
+
 /// The schema's defaults come from serde attributes, but `Config::parse` could override them.
 #[test]
 fn schema_defaults_are_the_effective_values() {

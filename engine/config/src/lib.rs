@@ -187,8 +187,12 @@ impl Config {
 
     /// The memory that the tables of one copy of the state may take: `memory.state_bytes_max`, or its default.
     pub fn state_bytes_max(&self) -> u64 {
-        // The engine, the snapshot writer and the publisher each have a copy.
-        self.memory.state_bytes_max(2 + u64::from(self.feed.is_some()))
+        self.memory.state_bytes_max(self.state_copies())
+    }
+
+    /// The engine, the snapshot writer and the publisher each have a copy of the state.
+    pub fn state_copies(&self) -> u64 {
+        2 + u64::from(self.feed.is_some())
     }
 
     /// The effective configuration as TOML, with all defaults filled in and without password hashes.

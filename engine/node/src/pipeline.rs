@@ -171,7 +171,7 @@ impl<S: Storage> Pipeline<S> {
 }
 
 /// Refuses to create a venue that this node cannot hold, because its capacities could never be lowered again.
-fn check_initial_capacity(config: &Config, machine: &StateMachine, capacity: &Capacity) -> Result<(), Fatal> {
+pub fn check_initial_capacity(config: &Config, machine: &StateMachine, capacity: &Capacity) -> Result<(), Fatal> {
     if machine.bounds() != Bounds::default() || config.cluster.join.is_some() {
         return Ok(());
     }

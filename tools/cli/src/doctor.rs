@@ -20,6 +20,7 @@ mod memory;
 mod network;
 mod pauses;
 mod placement;
+mod start;
 
 use crate::config_file::{ConfigFile, load_node};
 use crate::output::print;
@@ -36,7 +37,10 @@ use lockstep_node::feed::{Ports, check_addresses};
 use lockstep_runtime::counters::CountersView;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use placement::PlacementPlan;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+
+/// The directory of the log buffer, unless `data.log_buffer` is set.
+const SHARED_MEMORY: &str = "/dev/shm";
 
 #[derive(Args)]
 pub struct DoctorArguments {
@@ -66,6 +70,9 @@ struct Plan {
     /// Free-space thresholds for the warning and for cancel-only mode.
     levels: Levels,
     log_buffer_bytes: u64,
+    /// The directory in which the next start creates the log buffer, and the smallest buffer that it accepts. `None`
+    /// while the node runs, because its buffer has the space already.
+    next_log_buffer: Option<(PathBuf, u64)>,
     connections_max: u64,
     open_files: Requirement,
     interfaces: Vec<String>,
@@ -90,6 +97,7 @@ impl Plan {
                 data: PathBuf::from("."),
                 levels: Levels::new(&DiskConfig::default(), JournalConfig::default().segment_bytes),
                 log_buffer_bytes: 64 << 20,
+                next_log_buffer: Some((SHARED_MEMORY.into(), JournalConfig::default().log_buffer_bytes_min())),
                 connections_max: 1024,
                 open_files: Requirement::new(1024, 0),
                 bypass: Vec::from_iter(arguments.bypass.then(|| BypassPlan::of_interfaces(&interfaces))),
@@ -104,6 +112,7 @@ impl Plan {
         } else {
             config.wants_bypass()
         };
+        let shared_memory = config.data.log_buffer.as_deref().and_then(Path::parent).unwrap_or(SHARED_MEMORY.as_ref());
         let pinned = || config.threads.iter().filter(|t| t.core.is_some());
         Self {
             cluster: ClusterPlan::of_venue(config),
@@ -114,6 +123,8 @@ impl Plan {
             data: config.data.directory.clone(),
             levels: Levels::new(&config.disk, config.journal.segment_bytes),
             log_buffer_bytes: config.journal.log_buffer_bytes,
+            next_log_buffer: (!is_running(config))
+                .then(|| (shared_memory.into(), config.journal.log_buffer_bytes_min())),
             connections_max: u64::from(config.network.connections_max),
             open_files: Requirement::of(config),
             interfaces,
@@ -136,6 +147,7 @@ pub fn run(arguments: &DoctorArguments) -> Result<(), Fatal> {
     let mut findings = check(&host, &plan, placement.as_ref());
     findings.push(pauses::check(&plan.data, config.as_ref().is_some_and(is_running)));
     if let Some(config) = &config {
+        findings.extend(start::check(config, is_running(config)));
         findings.push(backup::check(config));
         findings.push(corrections::check(config));
         findings.extend(corrections::check_funds(config));
@@ -219,6 +231,7 @@ mod tests {
             data: PathBuf::from("."),
             levels: Levels::new(&Default::default(), 64 << 20),
             log_buffer_bytes: 1,
+            next_log_buffer: Some((empty.path().join("none"), 1)),
             connections_max: 1,
             open_files: Requirement::new(1, 0),
             interfaces: vec!["lockstep-none".into()],

@@ -133,6 +133,12 @@ pub fn join(arguments: &JoinArguments) -> Result<(), Fatal> {
     }
 }
 
+/// Checks the groups of the admin socket and the cluster key, as a start does.
+pub fn check_access(config: &Config) -> Result<(), Fatal> {
+    AdminServer::access(config)?;
+    lockstep_cluster::startup::read_key(config).map(drop)
+}
+
 pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
     let path = arguments.config.path()?;
     let launch = Launch::new(path.clone(), arguments.accept_clock, arguments.end_with_parent);
@@ -143,8 +149,7 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
     let file = escaped(&path.to_string_lossy()).into_owned();
     if arguments.check_config {
         config.check_seed()?;
-        AdminServer::access(&config)?;
-        lockstep_cluster::startup::read_key(&config)?;
+        check_access(&config)?;
         feed::check_addresses(&config, feed::Ports::MayBeInUse)?;
         print_line(&format!("# effective configuration, from {file}\n{}", config.effective()));
         if let Some(warning) = config.redirect_warning() {

@@ -18,6 +18,8 @@ mod scales;
 
 pub use commands::rehearse::{InvalidSetting, RehearseArguments, parse_setting};
 pub use read::journal_dir::ArchiveArguments;
+use read::journal_dir::OpenedJournal;
+use replay::extent::Extent;
 
 use clap::Subcommand;
 use lockstep_core::StateMachine;
@@ -79,9 +81,23 @@ pub fn cluster_loss(arguments: &commands::loss::LossArguments, is_json: bool) ->
 
 /// The state at the end of a log.
 pub fn last_state(directory: &Path) -> Result<StateMachine, Fatal> {
+    final_state(directory, |_| Extent::default())
+}
+
+/// The state that a node with this much memory for it would recover: from the newest snapshot, and the log after it.
+/// If the capacities need more, the error has [`ExitCode::BoundsExceedNode`].
+pub fn state_at_start(directory: &Path, state_bytes_max: u64) -> Result<StateMachine, Fatal> {
+    final_state(directory, |opened| Extent {
+        from_snapshot: opened.newest_snapshot().map(|snapshot| snapshot.tail.index),
+        state_bytes_max: Some(state_bytes_max),
+        ..Extent::default()
+    })
+}
+
+fn final_state(directory: &Path, extent: impl Fn(&OpenedJournal) -> Extent) -> Result<StateMachine, Fatal> {
     let last = || -> Result<StateMachine, Failure> {
         let opened = read::journal_dir::open(directory, None)?;
-        let extent = replay::extent::Extent::default();
+        let extent = extent(&opened);
         let (replayed, _) = replay::replay(&opened, &extent, NullSink)?;
         replayed.result(&extent)?;
         replayed.warn_of_torn_tail();

@@ -106,6 +106,7 @@ mod tests {
             data: PathBuf::from("."),
             levels: lockstep_control::disk_space::Levels::new(&Default::default(), 64 << 20),
             log_buffer_bytes: 0,
+            next_log_buffer: None,
             connections_max: 0,
             open_files: lockstep_node::descriptors::Requirement::new(0, 0),
             interfaces: Vec::new(),

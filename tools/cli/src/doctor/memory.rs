@@ -3,6 +3,7 @@
 use super::finding::Finding;
 use super::host::{Host, chosen};
 use super::{Plan, kernel};
+use lockstep_journal::storage::DiskSpaceProbe;
 use lockstep_node::descriptors;
 use lockstep_runtime::process::mlock::may_lock_everything;
 
@@ -146,21 +147,25 @@ fn page_scanners(host: &Host) -> Finding {
 
 fn shared_memory(host: &Host, plan: &Plan) -> Finding {
     const NAME: &str = "shared memory";
-    let mounts = host.text("/proc/self/mountinfo").unwrap_or_default();
-    let on_shm = mounts.lines().any(|l| l.split_whitespace().nth(4) == Some("/dev/shm"));
-    if !on_shm {
-        return Finding::unknown(NAME, "/dev/shm is not mounted; set `data.log_buffer`");
-    }
-    match host.memory_bytes("MemAvailable") {
-        None => Finding::unknown(NAME, "no /proc/meminfo"),
-        Some(free) if free / 2 >= plan.log_buffer_bytes => {
-            Finding::pass(NAME, format!("/dev/shm is mounted and {} MiB of memory are free", free >> 20))
-        }
-        Some(free) => Finding::fail(
-            NAME,
-            format!("{} MiB of memory are free; the log buffer needs {} MiB", free >> 20, plan.log_buffer_bytes >> 20),
-            "lower journal.log_buffer_bytes or free memory",
-        ),
+    let Some((directory, least)) = &plan.next_log_buffer else {
+        return Finding::pass(NAME, "the running node has its log buffer");
+    };
+    let shown = directory.display();
+    let free = match DiskSpaceProbe::open(directory).and_then(|probe| probe.read()) {
+        Ok(usage) => usage.free,
+        Err(error) => return Finding::unknown(NAME, format!("{error}; mount {shown}, or set `data.log_buffer`")),
+    };
+    // A tmpfs can be larger than the memory behind it.
+    let free = free.min(host.memory_bytes("MemAvailable").unwrap_or(u64::MAX));
+    let what =
+        format!("{shown} has {} MiB free, and the log buffer takes {} MiB", free >> 20, plan.log_buffer_bytes >> 20);
+    let remedy = format!("enlarge {shown} or free memory, or lower journal.log_buffer_bytes");
+    if free > plan.log_buffer_bytes {
+        Finding::pass(NAME, what)
+    } else if free > *least {
+        Finding::warn(NAME, format!("{what}: the node will use a smaller one"), remedy)
+    } else {
+        Finding::fail(NAME, format!("{what}, or at least {} MiB", least >> 20), remedy)
     }
 }
 
@@ -179,6 +184,7 @@ mod tests {
             data: PathBuf::from("."),
             levels: lockstep_control::disk_space::Levels::new(&Default::default(), 64 << 20),
             log_buffer_bytes: 64 << 20,
+            next_log_buffer: Some((std::env::temp_dir(), 4 << 20)),
             connections_max: 1000,
             open_files: descriptors::Requirement::new(1000, 100),
             interfaces: Vec::new(),
@@ -236,7 +242,6 @@ mod tests {
             ("/sys/kernel/mm/transparent_hugepage/enabled", "[always] madvise never"),
             ("/proc/meminfo", "SwapTotal: 2048 kB\nMemAvailable: 1024 kB"),
             ("/proc/77/comm", "kdamond.0"),
-            ("/proc/self/mountinfo", "25 24 0:23 / /dev/shm rw - tmpfs tmpfs rw"),
         ]);
         assert_eq!(huge_pages(&host).status, Status::Warn);
         for (mode, status) in [("always [madvise] never", Status::Pass), ("always madvise [never]", Status::Warn)] {
@@ -247,5 +252,7 @@ mod tests {
         assert_eq!(swap(&host).status, Status::Warn);
         assert_eq!(page_scanners(&host).status, Status::Warn);
         assert_eq!(shared_memory(&host, &plan()).status, Status::Fail);
+        let (_directory, host) = fake(&[("/proc/meminfo", "MemAvailable: 8192 kB")]);
+        assert_eq!(shared_memory(&host, &plan()).status, Status::Warn, "the node halves its buffer");
     }
 }

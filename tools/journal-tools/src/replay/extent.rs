@@ -22,6 +22,9 @@ pub struct Extent {
     /// The caller needs the records after this sequence, so the replay does not begin at a later back-out.
     #[arg(skip)]
     pub needed_after: Option<u64>,
+    /// The memory for the state, if it is limited as in a node.
+    #[arg(skip)]
+    pub state_bytes_max: Option<u64>,
     /// Ignore batches that are only in the log buffer
     #[arg(long)]
     pub segments_only: bool,

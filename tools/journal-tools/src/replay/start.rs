@@ -3,6 +3,7 @@
 use super::extent::Extent;
 use crate::print::output::Failure;
 use crate::read::journal_dir::OpenedJournal;
+use lockstep_core::image::LoadError;
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_feed::Checkpoint;
 use lockstep_journal::LogTail;
@@ -30,12 +31,18 @@ pub fn begin(opened: &OpenedJournal, extent: &Extent) -> Result<Begin, Failure> 
 /// The beginning of the log, if it exists. Otherwise the oldest usable snapshot, because most of the log can then be
 /// replayed.
 fn begin_at(opened: &OpenedJournal, extent: &Extent) -> Result<Begin, Failure> {
+    let capacity = Capacity { state_bytes_max: extent.state_bytes_max.unwrap_or(u64::MAX), ..Capacity::default() };
     if let Some(index) = extent.from_snapshot {
         let failed = |message: String| {
             let message = format!("--from-snapshot {index}: {message}");
             Failure::new(ExitCode::CheckFailed, message)
         };
-        let begin = from_snapshot(opened, index).map_err(|unusable| failed(unusable.to_string()))?;
+        let begin = load_within(opened, index, capacity).map_err(|unusable| match unusable {
+            Unusable::Image { source: LoadError::Capacity(_), .. } => {
+                Failure::new(ExitCode::BoundsExceedNode, unusable.to_string())
+            }
+            _ => failed(unusable.to_string()),
+        })?;
         let machine = &begin.replayer.machine;
         let late = extent.until.is_some_and(|until| until < machine.last_sequence().0)
             || extent.until_time.is_some_and(|until| until < Utc(machine.last_timestamp().0));
@@ -46,7 +53,7 @@ fn begin_at(opened: &OpenedJournal, extent: &Extent) -> Result<Begin, Failure> {
     }
     let Some(first) = opened.trimmed_to() else {
         return Ok(Begin {
-            replayer: Replayer::new(StateMachine::new(Capacity::default())),
+            replayer: Replayer::new(StateMachine::new(capacity)),
             tail: LogTail::EMPTY,
             checkpoint: Checkpoint::default(),
         });
@@ -115,8 +122,12 @@ pub fn is_within(info: &SnapshotInfo, extent: &Extent) -> bool {
 }
 
 pub fn from_snapshot(opened: &OpenedJournal, index: u64) -> Result<Begin, Unusable> {
+    load_within(opened, index, Capacity::default())
+}
+
+fn load_within(opened: &OpenedJournal, index: u64, capacity: Capacity) -> Result<Begin, Unusable> {
     let file = SnapshotFile::open(&opened.storage, index, opened.meta.cluster_id)?;
-    let loaded = load(&file, Capacity::default())?;
+    let loaded = load(&file, capacity)?;
     Ok(Begin {
         tail: loaded.header.info.tail,
         checkpoint: loaded.checkpoint,

@@ -3,8 +3,8 @@
 use crate::cluster::Cluster;
 use crate::support::admin::{bad, good, json};
 use crate::support::cluster::{CLUSTER, NODES, kill_leader, leader, leader_client};
-use crate::support::fixture::{Fixture, assert_exit, plan};
-use crate::support::process::binary;
+use crate::support::fixture::{Fixture, assert_exit, plan, stop_cleanly};
+use crate::support::process::{binary, shell, succeed};
 use crate::support::raw::bid;
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::{VenueDir, VenueOptions};
@@ -72,4 +72,31 @@ fn a_venue_that_is_too_large_is_not_created() {
     set_memory(&fixture.directory, "64MiB");
     let names = ["[capacity]", "can hold 64 MiB", "memory.state_bytes_max"];
     assert_exit(&fixture.serve_until_exit(), 20, &names);
+}
+
+/// Regression: `doctor` looked only at the host's free memory, and passed a node that then exited with 20.
+#[test]
+fn doctor_fails_exactly_if_the_node_lacks_the_memory_to_start() {
+    let fixture = Fixture::formatted(plan());
+    let directory = &fixture.directory;
+    let status = |size| {
+        set_memory(directory, size);
+        let report = succeed(&mut shell("lockstep doctor --json || true", &directory.path));
+        let report: serde_json::Value = serde_json::from_str(&report).expect("JSON");
+        let mut findings = report["findings"].as_array().expect("a list").iter();
+        findings.find(|it| it["name"] == "memory for the state").expect("the check")["status"].clone()
+    };
+    assert_eq!([status("1MiB"), status("256MiB")], ["fail", "pass"], "by the file");
+
+    // Only the log has the raised capacity: first as a record, and then in a snapshot.
+    for step in [&["--yes", "set-capacity", "--sessions-max", "70000"][..], &["status"]] {
+        let venue = fixture.start();
+        good(directory, step);
+        assert_eq!([status("64MiB"), status("256MiB")], ["fail", "pass"], "running");
+        stop_cleanly(venue);
+        assert_eq!(status("64MiB"), "fail", "stopped");
+        assert_exit(&fixture.serve_until_exit(), 20, &["can hold 64 MiB"]);
+        assert_eq!(status("256MiB"), "pass", "stopped");
+        succeed(&mut shell("lockstep snapshot take", &directory.path));
+    }
 }

@@ -134,9 +134,8 @@ class Site(Processes):
         token.touch(0o600)
         token.write_text(TOKEN + "\n")
         self.nodes, self.monitors = {}, {}
-        for node, host in HOSTS.items():
+        for node in HOSTS:
             config = self.directory / f"node-{node}/venue.toml"
-            config.write_text(config.read_text().replace("127.0.0.1:9100", f"{host}:9100"))
             self.nodes[node] = self.start(f"node-{node}", self.binary, "serve", "--end-with-parent", "--config", config)
             self.monitors[node] = self.start(f"monitor-{node}", self.binary, "monitor", "--config", config,
                                              "--listen", target(node), "--token-file", token)

@@ -287,7 +287,7 @@ class PresetCluster(Cluster):
             node = self.nodes[number] = Node(number, directory / f"node-{number}")
             text = node.config.read_text().replace('"SOCKET"', f'"{self.socket(number)}"')
             feed = f'[feed]\ndrop_copy_listen = "{prefix}.2.{number}:{DROP_COPY_PORT}"\nlisten = "{prefix}.2.{number}:9100"'
-            node.config.write_text(re.sub(r"\[feed]\nlisten = .*", feed, text))
+            node.config.write_text(re.sub(r"\[feed]\nlisten = .*(\nnetworks = .*)?", feed, text))
 
     def _init(self, *words):
         done = subprocess.run([self.binary, "init", *words], cwd=self.directory, capture_output=True, text=True)

@@ -3,15 +3,17 @@
 use super::gateways::{self, KEYS_DIRECTORY};
 use super::host::{Endpoint, Host, bound};
 use super::node_file::{KEY_NAME, NodeFile, Setting, integer};
+use super::site::{self, MONITORING, Site};
 use super::written::{Content, Written};
 use super::{exists, first_start, io_fatal, random_key, refused, system, trading};
 use clap::Args;
-use lockstep_config::{ClusterNode, Config};
+use lockstep_config::{ClusterNode, Config, HostPort};
 use lockstep_runtime::fatal::Fatal;
 use lockstep_runtime::notation::Table;
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 use toml_edit::Array;
+use zeroize::Zeroizing;
 
 #[derive(Args)]
 #[group(skip)]
@@ -55,15 +57,29 @@ pub fn write(
     parent: &Path,
     written: &mut Written,
 ) -> Result<String, Fatal> {
-    let nodes = plan(arguments, template, parent)?;
+    let members = members(arguments, template)?;
+    let gateway_hosts = match &arguments.gateways[..] {
+        [] => vec![Endpoint::of(&members[0].clients)],
+        hosts => hosts.to_vec(),
+    };
+    let peer_hosts = members.iter().map(|it| Endpoint::of(&it.address).ip());
+    let site = Site::new(peer_hosts.chain(gateway_hosts.iter().map(Endpoint::ip)), template.is_service())?;
+    let has_monitoring = site.as_ref().is_some_and(Site::has_monitoring);
+    let nodes = plan(arguments, template, &members, site.as_ref(), parent)?;
     let is_service = nodes.iter().all(|node| system::is_service(&node.config));
-    let gateways = plan_gateways(arguments, &nodes[0].config, is_service, parent)?;
+    let taken = members.iter().flat_map(|it| [it.address.clone(), it.clients.clone()]).collect();
+    let is_used = |name: &str| exists(&parent.join(name));
+    let gateways = gateways::plan(&gateway_hosts, &nodes[0].config, is_service, has_monitoring, taken, is_used)?;
+    if has_monitoring && is_used(MONITORING) {
+        return Err(refused(format_args!("{MONITORING} exists: run the command in an empty directory")));
+    }
     let key = random_key()?;
     let mut table = Table::new(["directory", "role", "peers connect to", "clients connect to"]);
     for Planned { directory, file, config } in &nodes {
         fs::create_dir(directory).map_err(io_fatal("create", directory))?;
         written.write(&directory.join("venue.toml"), Content::PasswordHashes, file.to_string().as_bytes())?;
         written.write(&directory.join(KEY_NAME), Content::Key, key.as_flattened())?;
+        site.iter().try_for_each(|site| site.write_token(directory, written))?;
         for gateway in &gateways {
             gateway.authorize(&directory.join(KEYS_DIRECTORY), written)?;
         }
@@ -84,65 +100,97 @@ pub fn write(
     }
     for gateway in &gateways {
         gateway.write(&parent.join(&gateway.name), written)?;
+        site.iter().try_for_each(|site| site.write_token(&parent.join(&gateway.name), written))?;
         table.row([&*gateway.name, "gateway", "", &gateway.listen.to_string()]);
     }
+    let [token, gateway_token] =
+        if has_monitoring { [system::INSTALL_TOKEN, system::INSTALL_GATEWAY_TOKEN] } else { [""; 2] };
     let commands: &[&str] = if is_service {
-        &[system::INSTALL, system::NEXT]
+        &[token, system::INSTALL, system::NEXT]
     } else if nodes.iter().all(|node| has_own_data(&node.config)) {
         &["  lockstep serve\n"]
     } else {
         &["  lockstep format    # once, because `data.directory` is elsewhere\n  lockstep serve\n"]
     };
     let mut next = format!(
-        "{table}\nnext: move each directory to its host, keep no copy, and run in a node's:\n{}and in a gateway's:\n{}",
+        "{table}\nnext: move each directory to its host, keep no copy, and run in a node's:\n{}and in a gateway's:\n{gateway_token}{}",
         commands.concat(),
         gateways::start_commands(is_service)
     );
     if has_trading_api {
-        let first = &gateways[0];
-        trading::write(&parent.join(&first.name), bound(&first.listen), written)?;
-        let upstream = "--upstream with the `feed.listen` of the nodes";
-        next += &format!("and in {}, for ccxt (docs/how-to/trading-api.md):\n", first.name);
-        next += &if is_service {
-            format!(
-                "{}  sudo systemctl edit lockstep-feed    # set OPTIONS to {upstream}\n{}",
-                system::INSTALL_TRADING,
-                system::START_FEED
-            )
-        } else {
-            format!(
-                "  lockstep feed --state-file feed.state --trading-api {}    # add {upstream}\n",
-                trading::CONFIG_NAME
-            )
-        };
+        next += &write_trading_api(&nodes, &gateways[0], has_monitoring, parent, written)?;
+    }
+    if let Some(site) = site.as_ref().filter(|site| site.has_monitoring()) {
+        let configs = Vec::from_iter(nodes.iter().map(|node| &node.config));
+        let hosts = Vec::from_iter(gateways.iter().map(|gateway| bound(&gateway.listen).ip()));
+        site.write_monitoring(parent, &configs, &hosts, has_trading_api, written)?;
+        next += &format!("The directory {MONITORING} has the files for Prometheus (docs/how-to/deploy.md).\n");
+    }
+    let is_remote = |node: &Planned| node.config.cluster.this_node().is_some_and(|it| !is_loopback(&it.address));
+    let has_local_feed = |node: &Planned| node.config.feed.as_ref().is_some_and(|it| it.listen.ip().is_loopback());
+    if site.is_none() && nodes.iter().any(|node| is_remote(node) && has_local_feed(node)) {
+        next += site::NAMES_WARNING;
     }
     Ok(next)
 }
 
-fn plan_gateways(
-    arguments: &ClusterArguments,
-    config: &Config,
-    is_service: bool,
+/// Writes the files of the trading API, which runs beside this gateway. Returns the operator's next steps.
+fn write_trading_api(
+    nodes: &[Planned],
+    gateway: &gateways::Planned,
+    has_monitoring: bool,
     parent: &Path,
-) -> Result<Vec<gateways::Planned>, Fatal> {
-    let nodes = &config.cluster.nodes;
-    let hosts = match &arguments.gateways[..] {
-        [] => &[Endpoint::of(&nodes[0].clients)],
-        hosts => hosts,
-    };
-    let clients = nodes.iter().map(|it| it.clients.clone());
-    let peers = nodes.iter().map(|it| it.address.clone());
-    let taken = peers.chain(clients).collect();
-    let is_used = |name: &str| exists(&parent.join(name));
-    gateways::plan(hosts, config, is_service, taken, is_used)
+    written: &mut Written,
+) -> Result<String, Fatal> {
+    let directory = parent.join(&gateway.name);
+    let files = trading::write(&directory, bound(&gateway.listen), has_monitoring, written)?;
+    let upstream = site::upstream(nodes.iter().map(|node| &node.config));
+    let upstream = upstream.map_or_else(String::new, |feeds| format!("--upstream {feeds}"));
+    let first = &nodes[0];
+    let is_service = system::is_service(&first.config);
+    let mut next = format!("and in {}, for ccxt (docs/how-to/trading-api.md):\n", gateway.name);
+    if is_service {
+        let options = format!("# The options of the service lockstep-feed.\nOPTIONS={upstream}\n");
+        written.write(&directory.join(system::FEED_OPTIONS_NAME), Content::Plain, options.as_bytes())?;
+        next += &[system::INSTALL_TRADING, system::START_FEED].concat();
+    } else {
+        next += &format!("  lockstep feed --state-file feed.state --trading-api {} {upstream}\n", trading::CONFIG_NAME);
+    }
+    // `admin issue-key` runs on a node, and derives each secret from the master key.
+    let this = first.config.cluster.this_node().expect("the file lists its own node");
+    let is_beside = [&this.address, &this.clients].iter().any(|it| it.host() == gateway.listen.host());
+    if !is_beside && !is_loopback(&gateway.listen) {
+        for (file, content) in files.iter().zip([Content::Plain, Content::Key]) {
+            let bytes = Zeroizing::new(fs::read(file).map_err(io_fatal("read", file))?);
+            written.write(&first.directory.join(file.file_name().expect("a file")), content, &bytes)?;
+        }
+        next += "node-1 has a copy of the trading API's master key, so run `lockstep admin issue-key` there";
+        next += &if is_service { format!(", after:\n{}", system::INSTALL_MASTER_KEY) } else { ".\n".to_owned() };
+    }
+    Ok(next)
 }
 
-fn plan(arguments: &ClusterArguments, template: &NodeFile, parent: &Path) -> Result<Vec<Planned>, Fatal> {
+fn is_loopback(address: &HostPort) -> bool {
+    bound(address).ip().is_loopback()
+}
+
+/// The voters, and then the standbys.
+fn members(arguments: &ClusterArguments, template: &NodeFile) -> Result<Vec<ClusterNode>, Fatal> {
     let mut nodes: Vec<ClusterNode> = Vec::new();
     for (id, host) in (1..).zip(arguments.hosts.iter().chain(&arguments.standbys)) {
         let node = host.node(id, template.client_port(), &nodes);
         nodes.push(node.map_err(refused)?);
     }
+    Ok(nodes)
+}
+
+fn plan(
+    arguments: &ClusterArguments,
+    template: &NodeFile,
+    nodes: &[ClusterNode],
+    site: Option<&Site>,
+    parent: &Path,
+) -> Result<Vec<Planned>, Fatal> {
     let standbys = nodes[arguments.hosts.len()..].iter();
     let standbys: Array = standbys.map(|it| integer(it.node)).collect();
     let plan_node = |this: &ClusterNode| {
@@ -152,14 +200,17 @@ fn plan(arguments: &ClusterArguments, template: &NodeFile, parent: &Path) -> Res
             return Err(refused(format_args!("{path} exists: run the command in an empty directory")));
         }
         let mut file = template.clone();
-        file.set_cluster(this.node, &nodes);
+        file.set_cluster(this.node, nodes);
         file.set("cluster", "key_file", KEY_NAME);
         file.remove("logins", "gateway_keys");
         if !standbys.is_empty() {
             file.set("cluster", "standbys", standbys.clone());
         }
-        file.listen_at(this, &nodes);
+        file.listen_at(this, nodes);
         file.apply(&arguments.set);
+        if let Some(site) = site {
+            site.configure(&mut file, this, |section| arguments.set.iter().any(|it| it.is(section, "listen")))?;
+        }
         let config = file.config()?;
         let is_neighbour = |it: &ClusterNode| it.node != this.node && it.address.host() == this.address.host();
         if !has_own_data(&config) && nodes.iter().any(is_neighbour) {
@@ -231,6 +282,23 @@ mod tests {
         let why = init(line, parent.path()).unwrap_err().message;
         assert!(why.contains("node-1 exists"), "{why}");
         assert_eq!(key(&load(2).unwrap()), key(&first));
+    }
+
+    /// Regression: the feeds stayed on loopback, so a trading API on its own host had no products.
+    #[test]
+    fn the_feeds_of_several_hosts_accept_exactly_those_hosts() {
+        let feed = |options: &str| {
+            let parent = tempfile::tempdir().unwrap();
+            let next = init(&format!("init {options}"), parent.path()).unwrap();
+            let feed = Config::load(&parent.path().join("node-2/venue.toml")).unwrap().feed.unwrap();
+            let networks = Vec::from_iter(feed.networks.into_iter().map(String::from));
+            (format!("{} {}", feed.listen, networks.join(" ")), next.contains("stays on loopback"))
+        };
+        let hosts = "--hosts 10.0.0.1/192.0.2.1,10.0.0.2/192.0.2.2 --standbys 10.0.1.1 --gateways 10.0.0.8";
+        assert_eq!(feed(hosts), ("10.0.0.2:9100 10.0.0.1/32 10.0.0.2/32 10.0.0.8/32 10.0.1.1/32".to_owned(), false));
+        assert_eq!(feed(&format!("{hosts} --set feed.listen=127.0.0.1:7")), ("127.0.0.1:7 ".to_owned(), false));
+        assert_eq!(feed("--hosts 127.0.0.1,127.0.0.2"), ("127.0.0.2:9100 ".to_owned(), false));
+        assert_eq!(feed("--hosts 10.0.0.1,10.0.0.2 --gateways a"), ("127.0.0.1:9100 ".to_owned(), true));
     }
 
     #[test]

@@ -2,12 +2,14 @@
 //! nodes' copies of those keys.
 
 use super::host::{Endpoint, GATEWAY_MONITOR_PORT, bound, local};
+use super::site::TOKEN_NAME;
 use super::written::{Content, Written};
 use super::{exists, fix, io_fatal, random_key, refused, system, trading};
 use lockstep_config::{Config, GATEWAY_CLIENTS_MAX, GATEWAY_PORT, GatewayConfig, HostPort};
 use lockstep_runtime::fatal::Fatal;
 use lockstep_runtime::notation::Table;
 use std::fs::{self, DirBuilder};
+use std::net::SocketAddr;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
@@ -29,11 +31,12 @@ pub struct Planned {
 }
 
 /// Plans a gateway on each of `hosts`, for the venue of the node that has `config`. It avoids the addresses `taken`,
-/// and each name that `is_used`.
+/// and each name that `is_used`. If the site `has_monitoring`, other hosts can reach each gateway's monitor.
 pub fn plan(
     hosts: &[Endpoint],
     config: &Config,
     is_service: bool,
+    has_monitoring: bool,
     mut taken: Vec<HostPort>,
     is_used: impl Fn(&str) -> bool,
 ) -> Result<Vec<Planned>, Fatal> {
@@ -43,7 +46,7 @@ pub fn plan(
         let listen = host.first_free(GATEWAY_PORT, &taken).map_err(refused)?;
         taken.push(listen.clone());
         let index = (number - 1) % 80;
-        let text = text(config, &listen, GATEWAY_MONITOR_PORT + index);
+        let text = text(config, &listen, GATEWAY_MONITOR_PORT + index, has_monitoring);
         GatewayConfig::parse(&text).map_err(|why| refused(format_args!("{CONFIG_NAME} would be invalid: {why}")))?;
         let fix_text = fix::text(&listen, config.cluster.partition, index, is_service, &mut taken)?;
         Ok(Planned { name, listen, text, fix_text, key: random_key()? })
@@ -51,7 +54,7 @@ pub fn plan(
     hosts.iter().zip(names).map(plan_one).collect()
 }
 
-fn text(config: &Config, listen: &HostPort, monitor_port: u16) -> String {
+fn text(config: &Config, listen: &HostPort, monitor_port: u16, has_monitoring: bool) -> String {
     let partition = config.cluster.partition;
     let connections_max = config.network.connections_max.min(GATEWAY_CLIENTS_MAX);
     let nodes = Vec::from_iter(nodes_of(config).iter().map(|node| format!("\"{node}\""))).join(", ");
@@ -62,6 +65,11 @@ fn text(config: &Config, listen: &HostPort, monitor_port: u16) -> String {
         )
     });
     let partition = if partition == 0 { String::new() } else { format!("partition = {partition}\n") };
+    let monitor = if has_monitoring {
+        format!("listen = \"{}\"\ntoken_file = \"{TOKEN_NAME}\"", SocketAddr::new(listen.ip(), monitor_port))
+    } else {
+        format!("listen = \"127.0.0.1:{monitor_port}\"")
+    };
     format!(
         "# A gateway, written by `lockstep init`. Start it with `lockstep gateway` in this directory (docs/how-to/gateway.md).
 # docs/reference/configuration.md lists all settings.
@@ -79,7 +87,7 @@ listen = \"{listen}\"
 connections_max = {connections_max}
 {proxies}
 [monitor]
-listen = \"127.0.0.1:{monitor_port}\"
+{monitor}
 "
     )
 }
@@ -125,7 +133,7 @@ fn nodes_of(config: &Config) -> Vec<HostPort> {
 fn plan_for(config: &Config, hosts: &[Endpoint], parent: &Path) -> Result<Vec<Planned>, Fatal> {
     let keys = keys_of(config);
     let is_used = |name: &str| exists(&key_path(&keys, name)) || exists(&parent.join(name));
-    plan(hosts, config, system::is_service(config), nodes_of(config), is_used)
+    plan(hosts, config, system::is_service(config), false, nodes_of(config), is_used)
 }
 
 pub fn keys_of(config: &Config) -> PathBuf {
@@ -150,7 +158,7 @@ pub fn write_first(node_file: &Path, has_trading_api: bool, written: &mut Writte
         gateway.write_split(directory, &fix_file, written)?;
         if has_trading_api {
             let feed_directory = if is_service { Path::new(system::FEED_DIRECTORY) } else { directory };
-            let trading_files = trading::write(feed_directory, bound(&gateway.listen), written)?;
+            let trading_files = trading::write(feed_directory, bound(&gateway.listen), false, written)?;
             if is_service {
                 for file in &trading_files {
                     system::share(file)?;
@@ -214,7 +222,7 @@ mod tests {
     fn a_gateway_gets_the_nodes_connections_and_its_translator_the_partition() {
         let hosts = ["10.0.0.8".parse().unwrap()];
         let text = "[data]\ndirectory = 'd'\n[network]\nlisten = '10.0.0.1:9001'\nconnections_max = 9000\n[cluster]\npartition = 3";
-        let planned = plan(&hosts, &Config::parse(text).unwrap(), false, Vec::new(), |_| false).unwrap();
+        let planned = plan(&hosts, &Config::parse(text).unwrap(), false, false, Vec::new(), |_| false).unwrap();
         assert_eq!(GatewayConfig::parse(&planned[0].text).unwrap().network.connections_max, GATEWAY_CLIENTS_MAX);
         assert_eq!(lockstep_fix::Config::parse(&planned[0].fix_text).unwrap().partition, 3);
     }

@@ -101,6 +101,11 @@ impl Endpoint {
         Self { host: host.to_owned(), port: None }
     }
 
+    /// `None` for a name.
+    pub fn ip(&self) -> Option<IpAddr> {
+        self.host.trim_matches(['[', ']']).parse().ok()
+    }
+
     fn parse(text: &str) -> Result<Self, String> {
         let (host, port) = match text.rsplit_once(':').filter(|_| !text.ends_with(']')) {
             Some((host, port)) => {

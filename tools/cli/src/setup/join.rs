@@ -46,10 +46,10 @@ pub struct JoinArguments {
     /// Nodes of the cluster, with hosts as in `init --hosts`
     #[arg(long, value_name = "NODE=HOST", value_delimiter = ',', required = true, value_parser = parse_peer)]
     peers: Vec<ClusterNode>,
-    /// The node that this one succeeds; if it ran here, its journal is set aside
+    /// The id of the node that this one replaces. If that node ran in this directory, its journal is renamed and kept
     #[arg(long, value_name = "NODE")]
     previous_node: Option<u64>,
-    /// The cluster's timeline, after a forced promotion
+    /// The number that the cluster's history got at its last forced promotion; `cluster rejoin` prints it
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     timeline: u64,
     /// This node's addresses, as in `init --hosts` [default: those in the configuration, or this machine's address on
@@ -204,6 +204,10 @@ fn new_file(arguments: &JoinArguments, path: &Path, old: Option<&Config>) -> Res
         (_, host) => {
             let host = host.clone().map_or_else(|| detect_host(peers), Ok)?;
             let this = host.node(node, file.client_port(), peers).map_err(refused)?;
+            let copied = old.and_then(|old| old.cluster.this_node()?.address.socket_addr());
+            if let Some((copied, own)) = copied.zip(this.address.socket_addr()) {
+                file.move_listeners(copied.ip(), own.ip());
+            }
             file.listen_at(&this, peers);
             this
         }

@@ -9,6 +9,7 @@ pub mod host;
 pub mod join;
 pub mod node_file;
 pub mod set_aside;
+mod site;
 pub mod system;
 pub mod trading;
 pub mod tuned;

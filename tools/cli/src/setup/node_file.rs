@@ -1,11 +1,11 @@
 //! Edits a configuration file, and keeps its comments and all other settings.
 
 use super::host::{CLIENT_PORT, FEED_PORTS, MONITOR_PORTS, bound};
-use super::{io_fatal, refused};
+use super::{io_fatal, refused, system};
 use lockstep_config::{ClusterNode, Config, MonitorConfig};
 use lockstep_runtime::fatal::Fatal;
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
 use std::path::Path;
 use std::str::FromStr;
@@ -38,6 +38,12 @@ impl FromStr for Setting {
     }
 }
 
+impl Setting {
+    pub fn is(&self, section: &str, key: &str) -> bool {
+        self.section == section && self.key == key
+    }
+}
+
 #[derive(Clone, Debug)]
 pub struct NodeFile(DocumentMut);
 
@@ -56,6 +62,11 @@ impl NodeFile {
     pub fn config(&self) -> Result<Config, Fatal> {
         Config::parse(&self.to_string())
             .map_err(|why| refused(format_args!("the configuration would be invalid: {why}")))
+    }
+
+    /// Whether this is the configuration of the packaged service.
+    pub fn is_service(&self) -> bool {
+        self.0.get("admin").and_then(|admin| admin.get("socket")?.as_str()) == Some(system::SOCKET)
     }
 
     /// The port of `network.listen`, or the default.
@@ -122,6 +133,21 @@ impl NodeFile {
         self.remove("cluster", "listen");
         if this.address.socket_addr().is_none() && bound(&this.address).ip().is_loopback() {
             self.set("cluster", "listen", bound(&this.address).to_string());
+        }
+    }
+
+    /// For a copy of another node's file: moves the listeners on that node's address `old` to this node's, and lets the
+    /// new host's monitor connect to its feed.
+    pub fn move_listeners(&mut self, old: IpAddr, new: IpAddr) {
+        for (section, key) in [("feed", "listen"), ("feed", "drop_copy_listen"), ("monitor", "listen")] {
+            if let Some(address) = self.address(section, key).filter(|it| it.ip() == old && !old.is_loopback()) {
+                self.set(section, key, SocketAddr::new(new, address.port()).to_string());
+            }
+        }
+        let networks =
+            self.0.get_mut("feed").and_then(|feed| feed.as_table_like_mut()?.get_mut("networks")?.as_array_mut());
+        if let Some(networks) = networks.filter(|it| !it.is_empty() && old != new) {
+            networks.push(new.to_string());
         }
     }
 

@@ -22,7 +22,7 @@ pub const FIX_STATE: &str = "/var/lib/lockstep-fix/fix.state";
 /// The directory of the trading API's files, which the feed's service reads if they exist.
 pub const FEED_DIRECTORY: &str = "/etc/lockstep-feed";
 /// Outside the data directory, which only the node's user may enter.
-const SOCKET: &str = "/run/lockstep/admin.sock";
+pub const SOCKET: &str = "/run/lockstep/admin.sock";
 
 /// The commands that follow `init --system`.
 pub const NEXT: &str = "  sudo -u lockstep lockstep format    # creates the journal, once\n  \
@@ -39,8 +39,18 @@ pub const START_FIX: &str = "  sudo systemctl enable --now lockstep-fix\n";
 /// The command that starts the feed, with an installed trading API.
 pub const START_FEED: &str = "  sudo systemctl enable --now lockstep-feed\n";
 /// The commands that precede [`START_FEED`] in the first gateway's directory.
-pub const INSTALL_TRADING: &str = "  sudo install -o lockstep -g lockstep-feed -m 640 trading.toml trading.key /etc/lockstep-feed/\n  \
+pub const INSTALL_TRADING: &str = "  sudo install -o lockstep -g lockstep-feed -m 640 trading.toml trading.key feed.env /etc/lockstep-feed/\n  \
+    rm trading.toml trading.key feed.env\n";
+/// The commands that let a node issue API keys, if the trading API is on another host.
+pub const INSTALL_MASTER_KEY: &str = "  sudo install -o lockstep -g lockstep -m 600 trading.toml trading.key /etc/lockstep-feed/\n  \
     rm trading.toml trading.key\n";
+/// The file from which the feed's service takes its options.
+pub const FEED_OPTIONS_NAME: &str = "feed.env";
+/// The commands that precede [`INSTALL`] and [`INSTALL_GATEWAY`] if the monitors have a token.
+pub const INSTALL_TOKEN: &str =
+    "  sudo install -o lockstep -g lockstep -m 640 monitor.token /etc/lockstep/\n  rm monitor.token\n";
+pub const INSTALL_GATEWAY_TOKEN: &str =
+    "  sudo install -g lockstep-gateway -m 640 monitor.token /etc/lockstep-gateway/\n  rm monitor.token\n";
 /// The commands that install a gateway from its directory, and start it.
 pub const INSTALL_GATEWAY: &str = "  sudo install -g lockstep-gateway -m 640 gateway.toml gateway.key /etc/lockstep-gateway/\n  \
     sudo install -g lockstep-fix -m 640 fix.toml /etc/lockstep-fix/\n  \

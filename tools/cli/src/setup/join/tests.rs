@@ -39,6 +39,22 @@ enum Join {
     Join(JoinArguments),
 }
 
+/// The feed and the monitor of the copy were on the other node's address, which this host cannot bind.
+#[test]
+fn a_copied_file_gets_this_hosts_address_for_its_feed_and_monitor() {
+    let directory = TempDir::new().unwrap();
+    let path = directory.path().join("venue.toml");
+    let listeners = "[feed]\nlisten = '10.0.0.3:9100'\nnetworks = ['10.0.0.8']\n[monitor]\nlisten = '10.0.0.3:9190'\n";
+    fs::write(&path, OLD_FILE.replace("127.0.0.", "10.0.0.") + listeners).unwrap();
+    let id = Machine::new().view.cluster;
+    let line = format!("lockstep join 5 --peers 3=10.0.0.3:7100 --host 10.0.0.5 --cluster-id {id}");
+    let Join::Join(arguments) = Line::parse_from(line.split(' ')).command;
+    let config = new_file(&arguments, &path, Some(&Config::load(&path).unwrap())).unwrap().config().unwrap();
+    let feed = config.feed.unwrap();
+    assert_eq!([feed.listen, config.monitor.listen].map(|it| it.to_string()), ["10.0.0.5:9100", "10.0.0.5:9190"]);
+    assert_eq!(Vec::from_iter(feed.networks.into_iter().map(String::from)), ["10.0.0.8/32", "10.0.0.5/32"]);
+}
+
 /// The machine of node 3, and its cluster after the promotion of node 4.
 struct Machine {
     directory: TempDir,

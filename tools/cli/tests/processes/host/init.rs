@@ -18,7 +18,7 @@ fn check(before: &str, init: &str) {
     for line in printed.lines().skip(1).take_while(|line| !line.is_empty()) {
         let name = line.split_whitespace().next().expect("a path").trim_start_matches('/');
         let bytes = std::fs::read(directory.path().join(name)).unwrap_or_else(|why| panic!("{name}: {why}"));
-        let is_key = Path::new(name).extension().is_some_and(|it| it == "key");
+        let is_key = Path::new(name).extension().is_some_and(|it| it == "key" || it == "token");
         let has_hashes = String::from_utf8_lossy(&bytes).contains("$argon2id$");
         assert_eq!(line.contains("secret"), is_key || has_hashes, "{line}");
         listed.push(name.to_owned());
@@ -38,6 +38,7 @@ fn init_lists_exactly_the_files_that_it_wrote_and_marks_the_secrets() {
     check("lockstep init", "lockstep init --gateways 10.0.0.8,10.0.0.9");
     check("", "lockstep init --preset continuous --hosts a,b,c --standbys d --gateways e,f");
     check("lockstep init", "lockstep init --system --hosts a --template venue.toml");
+    check("", "lockstep init --system --preset continuous --hosts 10.0.0.1,10.0.0.2 --gateways 10.0.0.8");
 }
 
 #[test]

@@ -1,11 +1,13 @@
 """check_systemd.py DIRECTORY: runs the Debian package that `cargo xtask dist` wrote there under a real systemd."""
 
+import base64
+import hmac
 import json
 import re
 import shutil
 import time
 
-from machines import Machine, check, guide, next_release, run_isolated, wait_until
+from machines import HOW_TO, Machine, blocks, check, guide, next_release, run_isolated, wait_until
 
 MONITOR = "http://127.0.0.1:9190"
 UNITS = ["lockstep", "lockstep-monitor", "lockstep-feed"]
@@ -317,37 +319,94 @@ def check_bypass(machine):
         assert node_executable(machine) == machine.release("latest") and "xdp" in machine.run("ip link show eth0")
 
 
-def check_cluster(scratch, deb):
-    initialise, start, status, join = guide("Start a cluster")
-    first, *others = voters = [boot(scratch, number, deb) for number in [1, 2, 3]]
-    with check("the guide's commands give a cluster, whose key the monitor cannot read"):
-        first.initialise(initialise)
-        for number, machine in enumerate(voters, 1):
-            shutil.copytree(first.work / f"node-{number}", machine.work, dirs_exist_ok=True)
-            machine.run(start)
-        wait_until("a leader is elected", lambda: any(machine.get(f"{MONITOR}/leader") for machine in voters))
-        wait_until("the leader has seeded the venue", lambda: first.succeeds("lockstep admin show instrument AAPL", user="lockstep"))
-        first.rest_order("61.17")
-        wait_until("the cluster is healthy", lambda: first.succeeds(status))
+def deploy(scratch, deb):
+    """Runs every block of deploy.md. Returns the nodes and the gateway's host."""
+    page = iter(blocks((HOW_TO / "deploy.md").read_text()))
+
+    def run(place, machines, directory=".", **options):
+        script = next(page)
+        assert script.startswith(f"# on {place}\n"), script
+        return [machine.run(f"cd {directory}\n{script}", **options) for machine in machines]
+
+    *nodes, gateway = hosts = [Machine(scratch, number) for number in [1, 2, 3, 257, 8]]
+    first = nodes[0]
+    with check("the deployment page starts three tuned voters and a standby"):
+        for machine in hosts:
+            machine.start(systemd=True)
+            machine.receive(deb)
+        run("every host", hosts)
+        gateway.initialise(next(page))
+        for number, machine in enumerate(nodes, 1):
+            shutil.move(gateway.work / f"node-{number}", machine.work / "node")
+        run("each node, in its directory", nodes, "node")
+        for machine in nodes:
+            park_threads(machine)
+        run("each node", nodes)
+        status = next(page)
+        wait_until("all nodes are healthy", lambda: first.attempt(status).stdout.count(" healthy ") == len(nodes))
         assert "denied" in first.run("cat /etc/lockstep/cluster.key", user="lockstep-monitor", code=1)
-    with check("a fourth node joins"):
-        new = boot(scratch, 4, deb)
-        shutil.copy(first.root / "etc/lockstep/cluster.key", new.work)
-        shutil.copytree(first.root / "etc/lockstep/gateway-keys", new.work / "gateway-keys")
+    with check("the page's gateway takes an order, and its trading API serves the book and the key"):
+        run("the gateway's host, in gateway-1", [gateway], "gateway-1")
+        wait_until("the trading API has the products", lambda: "BTC-USD" in gateway.get("http://127.0.0.1:9181/products"))
+        [issued] = run("node 1, in its directory", [first], "node")
+        assert "only its files were checked" not in issued, issued
+        [printed] = run("the gateway's host", [gateway], password=gateway.passwords["ALFA01"])
+        assert "accepted" in printed, printed
+        wait_until("the book has the order", lambda: "99000" in gateway.get("http://127.0.0.1:9181/products/BTC-USD/book"))
+        assert '"USD"' in gateway.run(signed_request("/accounts", **dict(re.findall(r"(?m)^  (key|secret|passphrase) +(\S+)$", issued))))
+    with check("the page's Prometheus scrapes every process, and a monitor needs the token"):
+        run("the gateway's host, in monitoring", [gateway], "monitoring")
+        query = "http://127.0.0.1:9090/api/v1/query?query="
+        wait_until("all targets are up", lambda: '"6"]' in gateway.get(f"{query}sum(up)".replace("(", "%28").replace(")", "%29")))
+        assert "LockstepNodeDown" in gateway.get("http://127.0.0.1:9090/api/v1/rules")
+        console = f"http://{first.address}:9190/api/state"
+        assert not gateway.get(console)
+        wait_until("the console has its feed", lambda: '"feed":"live"' in gateway.get(f"--user any:$(cat monitoring/monitor.token) {console}"))
+    assert next(page, None) is None, "the page has a block that was not run"
+    return nodes, gateway
+
+
+def park_threads(machine):
+    """All machines share this host's cores, so none may spin."""
+    machine.run(f"""grep -q '^idle = "spin"' {CONFIG}; sed -i 's/^idle = "spin"/idle = "park"/; /^nice = /d' {CONFIG}""")
+
+
+def signed_request(path, key, secret, passphrase):
+    now = str(int(time.time()))
+    signature = base64.b64encode(hmac.digest(base64.b64decode(secret), f"{now}GET{path}".encode(), "sha256")).decode()
+    headers = {"KEY": key, "SIGN": signature, "TIMESTAMP": now, "PASSPHRASE": passphrase}
+    return f"curl --fail --silent http://127.0.0.1:9181{path} " + " ".join(f"-H 'CB-ACCESS-{name}: {value}'" for name, value in headers.items())
+
+
+def check_cluster(scratch, deb):
+    (first, *others), gateway = deploy(scratch, deb)
+    new = boot(scratch, 4, deb)
+    with check("a feed refuses a host that `init` was not given"):
+        # It closes the connection at once, where it would wait for a login.
+        waits = f"exec 3<>/dev/tcp/{first.address}/9100; timeout 5 cat <&3 || [ $? != 124 ] || echo waits"
+        assert ["waits" in machine.run(waits) for machine in [gateway, new]] == [True, False]
+    with check("a further node joins with a copy of another one's files"):
+        shutil.copytree(first.root / "etc/lockstep", new.work, dirs_exist_ok=True)
         first.run("sudo -u lockstep lockstep cluster add >add.log 2>&1 &")
         printed = wait_until("the command is printed", lambda: re.search(r"lockstep join (\d.*)", first.run("cat add.log")))
-        new.run(join.replace("ARGUMENTS", printed[1]))
-        wait_until("it has the order", lambda: "61.17" in new.attempt("lockstep admin show book AAPL", user="lockstep").stdout)
-        wait_until("its monitor works", lambda: new.get(f"{MONITOR}/ready"))
+        prepare, start = guide("Add or replace a node")[0].replace("ARGUMENTS", printed[1]).split("sudo systemctl")
+        new.run(prepare)
+        park_threads(new)
+        new.run(f"sudo systemctl{start}")
+        wait_until("it has the order", lambda: "99000" in new.attempt("lockstep admin show book BTC-USD", user="lockstep").stdout)
+        console = f"--user any:$(cat /etc/lockstep/monitor.token) http://{new.address}:9190/api/state"
+        wait_until("its console has its feed", lambda: '"feed":"live"' in new.get(console))
     with check("a lost quorum does not trip the watchdog"):
         pid = unit(first, "MainPID")
         for machine in [*others, new]:
             machine.run("systemctl kill --kill-whom=main --signal=KILL lockstep; systemctl stop lockstep")
         time.sleep(2 * int(unit(first, "WatchdogUSec").removesuffix("s")))
-        assert not first.get(f"{MONITOR}/leader") and unit(first, "MainPID") == pid
+        assert not first.get(f"http://{first.address}:9190/leader") and unit(first, "MainPID") == pid
         for machine in others:
             machine.run("systemctl start lockstep")
-        assert "executed" in first.order("BETA01", "sell 10 AAPL 61.17").lower()
+        first.admin("--timeout 60s deposit BETA 1 BTC --id 1")
+        order = f"lockstep order --address {gateway.address}:9002 --timeout 60s --user BETA01 sell 0.1 BTC-USD 99000"
+        assert "executed" in gateway.run(order, password=gateway.passwords["BETA01"])
 
 
 def main(packages, scratch):

@@ -14,7 +14,8 @@ import time
 from contextlib import contextmanager
 from pathlib import Path
 
-GUIDES = [Path(__file__).resolve().parents[3] / "docs/how-to" / name for name in ("install.md", "service.md", "bypass.md")]
+HOW_TO = Path(__file__).resolve().parents[3] / "docs/how-to"
+GUIDES = [HOW_TO / name for name in ("install.md", "service.md", "bypass.md")]
 TIMEOUT_SECONDS = 180
 # A directory that every user of a machine may enter.
 WORK = "/srv/check"
@@ -26,10 +27,13 @@ REMOVED = ["etc/systemd/system", "etc/apt/apt.conf.d", "etc/apt/sources.list", "
            "etc/fstab", "usr/sbin/policy-rc.d", "var/lib/man-db/auto-update", "etc/machine-id"]
 
 
+def blocks(text):
+    return re.findall(r"```sh\n(.*?)```", text, re.DOTALL)
+
+
 def guide(heading):
     """The `sh` blocks of one section of the guides."""
-    section = "".join(path.read_text() for path in GUIDES).split(f"\n## {heading}\n")[1].split("\n## ")[0]
-    return re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
+    return blocks("".join(path.read_text() for path in GUIDES).split(f"\n## {heading}\n")[1].split("\n## ")[0])
 
 
 def host(*command):
@@ -94,12 +98,13 @@ def next_release(deb, scratch):
 
 
 class Machine:
-    """A container with the address 10.0.0.NUMBER."""
+    """A container with the address 10.0.0.NUMBER, which continues with 10.0.1.0 for 256."""
 
     cgroup = None
 
     def __init__(self, scratch, number):
         self.name = f"machine{number}"
+        self.address = f"10.0.{number // 256}.{number % 256}"
         self.directory = scratch / self.name
         self.root, self.data, layers = (self.directory / name for name in ["root", "data", "layers"])
         self.work = self.root / WORK[1:]
@@ -119,7 +124,7 @@ class Machine:
         (self.root / "usr/local/bin/sudo").chmod(0o755)
         host("ip", "netns", "add", self.name)
         host("ip", "link", "add", self.name, "up", "master", "switch", "type", "veth", "peer", "name", "eth0", "netns", self.name)
-        for command in [f"address add 10.0.0.{number}/24 dev eth0", "link set eth0 up", "link set lo up"]:
+        for command in [f"address add {self.address}/16 dev eth0", "link set eth0 up", "link set lo up"]:
             host("ip", "-n", self.name, *command.split())
 
     def start(self, systemd):

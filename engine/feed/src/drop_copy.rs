@@ -144,7 +144,7 @@ impl DropCopies {
         if self.is_redefined {
             self.redefine(machine, streams);
         } else if let Some(active) = &mut self.active {
-            active.has_live_prices = machine.features().live_prices;
+            active.publishes_settlements = machine.features().publishes_settlements();
             if active.has_new_day {
                 // The day's beginning may have deleted instruments.
                 active.directory = Directory::read(machine);
@@ -214,7 +214,7 @@ struct Active {
     /// True if a day began in the current batch.
     has_new_day: bool,
     /// Whether the feature `live_prices` was active before the current batch.
-    has_live_prices: bool,
+    publishes_settlements: bool,
 }
 
 /// Session ids have at most 24 bits.
@@ -233,7 +233,7 @@ impl Active {
             entitlements,
             directory: Directory::read(machine),
             has_new_day: false,
-            has_live_prices: machine.features().live_prices,
+            publishes_settlements: machine.features().publishes_settlements(),
         }))
     }
 
@@ -354,7 +354,7 @@ impl Active {
 
     /// A settlement price is public, so every stream has it.
     fn publish_settlement(&self, instrument: InstrumentId, price: Price, out: &mut Sender<'_, impl Output>) {
-        if self.has_live_prices {
+        if self.publishes_settlements {
             out.settlement(&self.directory, self.entitlements.all(), instrument, price);
         }
     }

@@ -52,7 +52,7 @@ pub(crate) enum MarketStatus {
 impl MarketStatus {
     #[inline]
     pub fn of(machine: &StateMachine) -> Self {
-        if !machine.features().market_status {
+        if !machine.features().reports_market_status() {
             return Self::Unreported;
         }
         let is_disabled = machine.venue_entry() != EntryState::Enabled || machine.is_cancel_only();

@@ -109,19 +109,19 @@ fn extended_terms(machine: &StateMachine, view: &InstrumentView) -> ExtendedTerm
     let limits = machine.directory_entry(view.instrument).map(|entry| entry.limits);
     ExtendedTerms {
         funding: machine.funding(view.instrument),
-        settlement_price: view.settlement_price.filter(|_| machine.features().live_prices),
+        settlement_price: view.settlement_price.filter(|_| machine.features().publishes_settlements()),
         position_max: limits.map_or(0, |limits| limits.position_max),
         order_notional_min: limits.map_or(0, |limits| limits.order_notional_min),
     }
 }
 
 fn collars(machine: &StateMachine, view: &InstrumentView) -> Option<Collars> {
-    if !machine.features().corrections_0_3 {
+    if !machine.features().publishes_collars() {
         return None;
     }
     let collars = machine.collars(view.instrument)?;
     // With `corrections_0_4`, the band includes the dynamic collar, whose width is therefore stated as 0.
-    let dynamic = |width| if machine.features().corrections_0_4 { 0 } else { width };
+    let dynamic = |width| if machine.features().has_price_bands() { 0 } else { width };
     Some(Collars {
         action: collars.parameters.collar_action,
         reference_price: collars.reference_price.map(narrow),

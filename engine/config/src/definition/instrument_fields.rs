@@ -194,10 +194,10 @@ impl InstrumentFields {
         if !features.funds {
             self.funded = None;
         }
-        if !features.corrections_0_3 {
+        if !features.has_quote_fees() {
             self.quote_fee_max = None;
         }
-        if !features.corrections_0_4 {
+        if !features.has_price_bands() {
             self.initial_reference_price = None;
             self.reference_notional_min = None;
             self.reference_drift_max = None;

@@ -231,7 +231,7 @@ impl VenueDefinition {
             let _ = writeln!(text, "\n[cluster]\npartition = {}", settings.features.partition);
         }
         let mut capacity = capacity_fields(&settings.bounds, &settings.risk_bounds);
-        if !settings.features.corrections_0_4 {
+        if !settings.features.has_assets_max() {
             // A node of release 0.3.0 would refuse the key.
             capacity.assets_max = None;
         }
@@ -244,7 +244,7 @@ impl VenueDefinition {
             let decimals = self.precisions.iter().map(|(asset, decimals)| (asset.to_string(), *decimals)).collect();
             write_table(&mut text, "[precision]", &PrecisionConfig { decimals });
         }
-        if settings.features.corrections_0_4 {
+        if settings.features.has_firm_defaults() {
             write_table(&mut text, "[firm_defaults]", &FirmDefaultsConfig::from(settings.firm_defaults));
         }
         text
@@ -287,7 +287,7 @@ impl Export {
                 write_table(&mut self.text, "[[firm]]", &firm.config());
             } else if let Some(session) = self.sessions.find(|it| !it.definition.is_api_key()) {
                 let mut config = session.config(&self.codes);
-                if !features.corrections_0_4 {
+                if !features.has_brokers() {
                     config.fields.broker = None;
                 }
                 write_table(&mut self.text, "[[session]]", &config);

@@ -92,7 +92,7 @@ impl StateMachine {
         let kind = record.header().kind;
         let is_known = match kind {
             Kind::SET_PRECISION => self.has_precisions(),
-            Kind::SET_FIRM_DEFAULTS => self.features.corrections_0_4,
+            Kind::SET_FIRM_DEFAULTS => self.features.has_firm_defaults(),
             _ => true,
         };
         if (is_definition(record) || kind == Kind::SET_DAY_TIMES) && is_staged(record) && is_known {
@@ -201,13 +201,13 @@ impl StateMachine {
                 self.operator::<SetProtocolLevel, S>(record, out, Self::set_protocol_level)
             }
             Kind::TRANSFER if self.features.funds => self.operator::<Transfer, S>(record, out, Self::transfer),
-            Kind::CANCEL_TRANSFER if self.features.corrections_0_4 => {
+            Kind::CANCEL_TRANSFER if self.features.cancels_pending_transfers() => {
                 self.operator::<CancelTransfer, S>(record, out, Self::cancel_transfer)
             }
             Kind::SET_PRECISION if self.has_precisions() => {
                 self.operator::<SetPrecision, S>(record, out, Self::set_precision)
             }
-            Kind::SET_FIRM_DEFAULTS if self.features.corrections_0_4 => {
+            Kind::SET_FIRM_DEFAULTS if self.features.has_firm_defaults() => {
                 self.operator::<SetFirmDefaults, S>(record, out, Self::set_firm_defaults)
             }
             Kind::DEFINE_RULE if self.features.rules => {

@@ -125,7 +125,7 @@ impl StateMachine {
     /// Finds the expired orders of a state that was loaded from an image.
     pub(crate) fn restore_expiry(&mut self) {
         self.expiry.horizon = self.applied.timestamp;
-        if self.day.open && self.features.corrections_0_4 {
+        if self.day.open && self.features.fires_timers_in_slices() {
             self.expiry.grace_horizon = self.applied.timestamp;
         }
         let sweep = self.sessions.sweeps.iter().find(|sweep| sweep.is_expiry());

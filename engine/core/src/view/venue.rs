@@ -145,7 +145,7 @@ impl StateMachine {
     /// The last term in which the present timeline can have begun; 0 if the log is still on its first timeline. It is
     /// exact if the feature `corrections_0_4` has been active since the timeline began.
     pub fn timeline_term_max(&self) -> Term {
-        let is_known = self.features.corrections_0_4 || self.day.timeline == 0;
+        let is_known = self.features.stores_timeline_term() || self.day.timeline == 0;
         if is_known { self.timeline_term } else { self.applied.term }
     }
 

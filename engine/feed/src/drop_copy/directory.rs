@@ -30,7 +30,7 @@ pub(super) struct Directory {
 
 impl Directory {
     pub fn read(machine: &StateMachine) -> Self {
-        let mut directory = Self { has_corrections: machine.features().corrections_0_3, ..Self::default() };
+        let mut directory = Self { has_corrections: machine.features().extends_drop_copy(), ..Self::default() };
         for firm in machine.firms() {
             directory.set_firm(firm.firm, firm.code);
         }

@@ -22,7 +22,9 @@ pub(crate) async fn firm(define: &DefineFirm, known: &impl VenueState) -> Result
     let current = known.firm(id).await.map(|firm| firm.code);
     check_name("firm", id, current.zip(Some(code)), define.rename)?;
     // Commands find a firm whatever the case, so `acme` would take over the meaning of a reserved `ACME`.
-    if current != Some(code) && code.iter().any(u8::is_ascii_lowercase) && known.active_features().await.corrections_0_3
+    if current != Some(code)
+        && code.iter().any(u8::is_ascii_lowercase)
+        && known.active_features().await.refuses_lower_case_firm_codes()
     {
         return Err(malformed(format!("code {:?}: must be in upper case", define.code)));
     }

@@ -83,7 +83,7 @@ impl StateMachine {
             return None;
         }
         let too_far = (self.features.reduced_percent_min != 0 && self.is_reduced_too_far(slot, total))
-            || (self.features.corrections_0_3 && self.is_reduction_refused(slot, total, sink));
+            || (self.features.checks_changed_orders() && self.is_reduction_refused(slot, total, sink));
         Some(if too_far { Quantity::ZERO } else { open })
     }
 

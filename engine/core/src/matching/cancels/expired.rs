@@ -39,7 +39,10 @@ impl StateMachine {
             self.remove_expired(slot, out);
         }
         // An order that only joins the book needs no live quote. A pegged order clears the quote when it crosses.
-        if self.features.corrections_0_4 && order.admitted.rests_at.is_some() && !self.would_take(order) {
+        if self.features.clears_expired_quotes_only_to_trade()
+            && order.admitted.rests_at.is_some()
+            && !self.would_take(order)
+        {
             return true;
         }
         let id = order.instrument;
@@ -59,7 +62,7 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) -> bool {
         let id = order.instrument;
-        if self.features.corrections_0_4 {
+        if self.features.clears_expired_quotes_only_to_trade() {
             let Some(tick) = self.peg_tick(id, order.admitted.side, peg) else {
                 return true;
             };

@@ -67,7 +67,7 @@ impl StateMachine {
     /// Fires the due timers that the slice's budget allows, and runs one slice of the removal of expired orders.
     pub(crate) fn expire_slice<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
         let removals = (self.features.work_max / SLICES_PER_WORK_MAX).max(1);
-        let budget = if self.features.corrections_0_4 {
+        let budget = if self.features.fires_timers_in_slices() {
             SliceBudget { timers: TIMERS_PER_SLICE, grace_periods: GRACE_PERIODS_PER_SLICE, removals }
         } else {
             SliceBudget { removals, ..SliceBudget::UNLIMITED }

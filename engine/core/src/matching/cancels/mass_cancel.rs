@@ -71,7 +71,7 @@ impl StateMachine {
     }
 
     fn may_slice_mass_cancel(&self, session: SessionId, firm: Option<FirmId>) -> bool {
-        if !self.features.corrections_0_4 {
+        if !self.features.has_pending_cancels() {
             return self.sessions.may_sweep(session, firm, &self.features);
         }
         // For a broker, the session's limit applies to each customer.

@@ -57,7 +57,7 @@ impl StateMachine {
         reason: CancelReason,
         out: &mut Outbox<'_, S>,
     ) {
-        if self.features.corrections_0_4 {
+        if self.features.has_pending_cancels() {
             let cancel = PendingCancel { session, filter: *filter, reason, last_reference: self.last.reference };
             self.cancel_within_budget(&cancel, out);
         } else if session == SessionId::NONE {

@@ -44,7 +44,7 @@ impl StateMachine {
         if self.cancel_few(session, filter, reason, out) {
             return;
         }
-        if self.features.corrections_0_4 {
+        if self.features.has_pending_cancels() {
             // A client may need its limits and funds for its next order, so a small Mass Cancel ignores the budget.
             if reason == CancelReason::User && self.sessions.get(session).open_orders <= self.features.sweep_first {
                 return self.cancel_all(session, filter, reason, out);
@@ -149,7 +149,7 @@ impl StateMachine {
     /// The size of the next slice of a sweep or a restatement. A slice follows each record, so slices add up in a large
     /// batch unless they are charged to its budget.
     pub(crate) fn take_slice(&mut self) -> u32 {
-        if !self.features.corrections_0_4 {
+        if !self.features.charges_slices_to_batch() {
             return self.features.sweep_slice;
         }
         let slice = self.features.sweep_slice.min(self.unreserved_visits());

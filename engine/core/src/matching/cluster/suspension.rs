@@ -19,7 +19,7 @@ impl StateMachine {
 
     /// Returns whether the suspension has halted its instruments yet. `None` if the venue is not suspended.
     pub fn are_halts_done(&self) -> Option<bool> {
-        if self.features.corrections_0_4 {
+        if self.features.stores_suspension() {
             return self.suspension.as_ref().map(|suspension| suspension.are_halts_done);
         }
         self.are_cached_halts_done()
@@ -36,7 +36,7 @@ impl StateMachine {
 
     /// The marker with which the present suspension has halted an instrument.
     pub fn halt_marker(&self, id: InstrumentId) -> Option<u32> {
-        if self.features.corrections_0_4 {
+        if self.features.stores_suspension() {
             return self.suspension.as_ref()?.halted.get(&id).copied();
         }
         self.cached_marker(halted_key(id))
@@ -60,7 +60,7 @@ impl StateMachine {
 
     /// Stores the marker of a record that was just applied. Returns false if the key belongs into the cache.
     pub(crate) fn store_marker(&mut self, part: Idempotency) -> bool {
-        if !self.features.corrections_0_4 || !is_marker(part.key) || part.is_last {
+        if !self.features.stores_suspension() || !is_marker(part.key) || part.is_last {
             return false;
         }
         if part.key == SUSPENDED_KEY && self.risk.entry != EntryState::Enabled {

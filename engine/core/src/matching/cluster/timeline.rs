@@ -55,7 +55,7 @@ impl StateMachine {
     /// `corrections_0_4` is activated: a node that has started from a snapshot then knows no earlier term, and all
     /// nodes must store the same one.
     pub(crate) fn set_timeline_term(&mut self, term: Term) {
-        if self.features.corrections_0_4 && self.day.timeline != 0 {
+        if self.features.stores_timeline_term() && self.day.timeline != 0 {
             self.timeline_term = term;
         }
     }

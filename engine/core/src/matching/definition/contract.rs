@@ -79,7 +79,7 @@ impl StateMachine {
         let contract = &mut self.instruments.phase_mut(locate).contract;
         if contract.settlement_price.replace(price) != Some(price) {
             self.report_settlement(locate, out);
-            if self.features.live_prices {
+            if self.features.publishes_settlements() {
                 self.publish_listing(locate, out);
             }
         }

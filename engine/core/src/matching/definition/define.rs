@@ -228,7 +228,7 @@ impl StateMachine {
                 self.regrid(id, grid, out);
             }
             let last_price = &mut self.instruments.get_mut(id).last_price;
-            if !(self.features.live_prices && last_price.get().is_some_and(|price| grid.contains(price))) {
+            if !(self.features.changes_live_grids() && last_price.get().is_some_and(|price| grid.contains(price))) {
                 *last_price = OptionalPrice::NONE;
             }
         }
@@ -249,7 +249,7 @@ impl StateMachine {
         self.start_band(id, centre, out.timestamp);
         self.publish_listing(id, out);
         self.publish_state(id, out);
-        if self.features.corrections_0_4 {
+        if self.features.reprices_pegs_on_definition() {
             self.reprice_pegs(id);
         }
         self.enforce_band(id, out);
@@ -276,7 +276,7 @@ impl StateMachine {
         let ticks = TickTable::read(record, tick_size, PRICE_CEILING).ok_or(Refusal::Value)?;
         let allocation = allocation_of(record).ok_or(Refusal::Value)?;
         let parameters = AuctionParameters::of(record).ok_or(Refusal::Value)?;
-        if parameters.collar_action == collar_action::REPRICE && !self.features.corrections_0_4 {
+        if parameters.collar_action == collar_action::REPRICE && !self.features.has_price_bands() {
             return Err(Refusal::Value);
         }
         let price_min = match record.parts().find(PartTag::PRICE_MIN) {
@@ -292,7 +292,7 @@ impl StateMachine {
         if self.instruments.is_defined(id) && self.has_orders(id) {
             let now = self.instruments.get(id);
             let is_fixed = self.day.open && !self.features.live_allocation;
-            let is_grid_fixed = !self.features.live_prices;
+            let is_grid_fixed = !self.features.changes_live_grids();
             if is_grid_fixed && now.grid() != grid
                 || now.symbol != body.symbol
                 || is_fixed && now.allocation != allocation
@@ -309,7 +309,7 @@ impl StateMachine {
     /// Reads and checks the parts about the reference price. Without `corrections_0_4` they are ignored: a record gets
     /// here with such a part only if the part has the policy `Ignore`.
     fn check_reference_parameters(&self, record: &Record<'_>, grid: Grid) -> Result<ReferenceParameters, Refusal> {
-        if !self.features.corrections_0_4 {
+        if !self.features.has_price_bands() {
             return Ok(ReferenceParameters::NONE);
         }
         let parameters = ReferenceParameters::read(record.parts()).ok_or(Refusal::Value)?;

@@ -22,7 +22,7 @@ impl StateMachine {
 
     /// Reserves what an instrument gives up by getting this symbol and name. Between days no client is logged in.
     pub(crate) fn reserve_names(&mut self, id: Locate, symbol: [u8; 8], name: InstrumentName) {
-        if self.features.corrections_0_3 && self.day.open && self.instruments.is_defined(id) {
+        if self.features.reserves_former_names() && self.day.open && self.instruments.is_defined(id) {
             let before = keys(self.instruments.get(id).symbol, self.directory.get(id).data.name);
             let released = before.filter(|key| keys(symbol, name).all(|kept| kept != *key));
             let holder = self.instruments.id(id).0;
@@ -38,7 +38,7 @@ impl StateMachine {
     /// Reserves the code that a firm gives up by getting this one.
     pub(crate) fn reserve_code(&mut self, firm: FirmId, code: [u8; 4]) {
         let before = self.firms.code(firm);
-        if self.features.corrections_0_3 && before != BLANK_FIRM && before != code {
+        if self.features.reserves_former_names() && before != BLANK_FIRM && before != code {
             self.reserved.codes.insert(before, firm.0);
         }
     }

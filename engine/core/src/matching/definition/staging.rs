@@ -277,7 +277,7 @@ impl StateMachine {
                 pending.units.new_precisions += 1;
             }
         } else if let Some(body) = record.body::<SetFirmDefaults>()
-            && self.features.corrections_0_4
+            && self.features.has_firm_defaults()
         {
             FirmDefaults::of(body).ok_or(Refusal::Value)?;
         } else if let Some(body) = record.body::<SetThrottle>() {

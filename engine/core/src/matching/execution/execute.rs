@@ -68,7 +68,7 @@ pub(crate) fn self_trade_action(self_trade: u8, features: &Features) -> MatchAct
         self_trade::CANCEL_NEWEST => MatchAction::CancelAggressor,
         self_trade::CANCEL_OLDEST => MatchAction::CancelResting,
         self_trade::CANCEL_BOTH => MatchAction::CancelBoth,
-        self_trade::DECREMENT if features.corrections_0_5 => MatchAction::Decrement,
+        self_trade::DECREMENT if features.decrements_whole_orders() => MatchAction::Decrement,
         self_trade::DECREMENT => MatchAction::DecrementSlice,
         _ => MatchAction::Trade,
     }

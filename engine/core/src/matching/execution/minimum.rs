@@ -228,7 +228,7 @@ impl StateMachine {
         for next in Liquidity::new(self, order).iter(self) {
             match next {
                 Next::Level(level, true) if shared && purpose == Purpose::Quantity => scan.scan_allocated(level),
-                Next::Level(level, displayed) if self.features.corrections_0_5 => {
+                Next::Level(level, displayed) if self.features.scans_orders_once() => {
                     scan.scan_once(level, displayed && shared);
                 }
                 Next::Level(level, true) if shared => scan.scan_rounds(level),

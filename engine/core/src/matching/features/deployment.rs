@@ -214,7 +214,7 @@ impl StateMachine {
             if !rules.stored[to].rule.schemas()[Scope::Firm].is_empty() {
                 rules.defer(slot, Scope::Firm, conversion);
             }
-            if !self.features.corrections_0_4 && !self.features.named_rules {
+            if !self.features.converts_rule_state_in_slices() {
                 // The digest of earlier releases has every instrument's new state, so none can wait.
                 let progress = &mut || out.sink.progress();
                 let states = &mut rules.slots[slot].instruments;

@@ -31,7 +31,7 @@ impl StateMachine {
     /// The prices at which the auction that ends `state` may trade without an operator: those within the drift limit
     /// or the band. `None` if these rules do not apply.
     pub(crate) fn reachable_prices(&self, id: Locate, state: TradingState) -> Option<Band> {
-        if !self.features.corrections_0_5 || !state.finds_any_price() {
+        if !self.features.limits_auction_prices() || !state.finds_any_price() {
             return None;
         }
         let band = self.band(id)?;

@@ -30,7 +30,7 @@ impl StateMachine {
     /// Returns whether the rules of the band apply to an instrument. It may still lack a reference price.
     #[inline]
     pub(crate) fn is_banded(&self, id: Locate) -> bool {
-        self.instruments.get(id).collared && self.features.corrections_0_4
+        self.instruments.get(id).collared && self.features.has_price_bands()
     }
 
     /// The narrower collar around the reference price. `None` if the rules do not apply, or there is no such price.

@@ -22,7 +22,7 @@ impl StateMachine {
         let centres = self.collar_centres(id);
         let distances = self.instruments.phase(id).parameters.collar_distances(centres, grid.tick_size);
         // A percentage of a low price can be less than a tick, and such a collar would allow no move at all.
-        let distance_min = if self.features.corrections_0_3 { grid.tick_size.into() } else { 0 };
+        let distance_min = if self.features.widens_collars_to_one_tick() { grid.tick_size.into() } else { 0 };
         [0, 1].map(|collar| {
             let centre = centres[collar]?;
             let distance = distances[collar]?.max(distance_min);
@@ -63,7 +63,9 @@ impl StateMachine {
             }
             // A market order expects continuous trading: its client is repeating the order that a collar has just
             // stopped.
-            (TradingState::VolatilityAuction, Some(Limit::Market)) => self.features.corrections_0_3,
+            (TradingState::VolatilityAuction, Some(Limit::Market)) => {
+                self.features.rejects_market_orders_in_volatility_auctions()
+            }
             _ => false,
         };
         if is_rejected { Err(RejectReason::InvalidPrice) } else { Ok(()) }
@@ -85,7 +87,7 @@ impl StateMachine {
         if budget.is_some_and(|budget| self.is_spent(budget, order, &outcome)) {
             return (outcome, Remainder::Canceled(CancelReason::BudgetSpent));
         }
-        if self.features.corrections_0_4 {
+        if self.features.has_price_bands() {
             let remainder = self.remainder_in_band(order, &outcome, out.timestamp);
             self.note_remainder(order, &outcome, remainder);
             return (outcome, remainder);
@@ -125,8 +127,7 @@ impl StateMachine {
     pub(crate) fn extend_auction<S: EventSink>(&mut self, id: Locate, out: &mut Outbox<'_, S>) -> bool {
         let parameters = self.instruments.phase(id).parameters;
         let state = self.instruments.get(id).state;
-        let extends = self.features.corrections_0_3 && !self.features.corrections_0_4;
-        let applies = extends && state == TradingState::VolatilityAuction;
+        let applies = self.features.extends_volatility_auctions() && state == TradingState::VolatilityAuction;
         if !applies || parameters.collar_action != collar_action::AUCTION || out.after_outage {
             return false;
         }

@@ -116,7 +116,7 @@ impl StateMachine {
         self.expire_day_orders_lazily();
         self.day = Day { has_rolled: true, date, midnight, times, ..self.day };
         let rolled = Control::DayRolled { date, midnight, session_name: self.day.session_name };
-        let had_bands = self.features.corrections_0_4;
+        let had_bands = self.features.has_price_bands();
         self.begin_day(&rolled, true, out);
         self.withdraw_orders(out);
         self.for_each_instrument(record, out, |machine, id, out| {
@@ -146,7 +146,7 @@ impl StateMachine {
     /// `Ignore`, so it reaches this rule even without its feature.
     fn clock_change_of(&self, record: &Record<'_>) -> Result<ClockChange, Refusal> {
         match record.parts().find(PartTag::CLOCK_CHANGE) {
-            Some(part) if self.features.corrections_0_3 => {
+            Some(part) if self.features.follows_clock_changes() => {
                 part.alpha().map(ClockChange::from_bytes).ok_or(Refusal::Value)
             }
             _ => Ok(ClockChange::NONE),
@@ -237,7 +237,7 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) {
         let session = self.sessions.get(id);
-        let is_idle = self.features.corrections_0_4 && !session.has_logged_in();
+        let is_idle = self.features.skips_idle_sessions() && !session.has_logged_in();
         // A stream from before the feature may have begun a day or a cancel-only window, and must get their ends.
         let is_needed = session.next_outbound != 1 && code != SystemEventCode::StartOfDay;
         if !is_idle || is_needed {
@@ -248,7 +248,7 @@ impl StateMachine {
     /// At a session's first login, sends the Start of Day that [`Self::send_system_event`] has withheld. Call it before
     /// the login connects.
     pub(crate) fn begin_idle_stream<S: EventSink>(&mut self, id: SessionId, out: &mut Outbox<'_, S>) {
-        if !self.features.corrections_0_4 || self.sessions.get(id).has_logged_in() {
+        if !self.features.skips_idle_sessions() || self.sessions.get(id).has_logged_in() {
             return;
         }
         if self.sessions.get(id).next_outbound == 1 {

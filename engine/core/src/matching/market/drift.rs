@@ -162,7 +162,7 @@ impl StateMachine {
                     return true;
                 }
             }
-            counted += usize::from(!is_live || !self.features.corrections_0_5);
+            counted += usize::from(!is_live || !self.features.reads_all_live_depth());
             if counted == DEPTH_ORDERS_MAX {
                 break;
             }

@@ -16,7 +16,7 @@ const RECONNECT_NS: u64 = 30_000 * NS_PER_MS;
 impl StateMachine {
     /// Returns whether a reconnect period follows an outage.
     pub fn has_reconnect_period(&self) -> bool {
-        self.features.corrections_0_4 && self.calendar.halts_after_outage()
+        self.features.has_reconnect_periods() && self.calendar.halts_after_outage()
     }
 
     /// Begins the reconnect period, if the venue has one, and repeats each timed volatility auction. Call it before the

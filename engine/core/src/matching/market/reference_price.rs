@@ -47,7 +47,7 @@ impl StateMachine {
         let trade_count = self.instruments.get(id).statistics.trade_count;
         let phase = self.instruments.phase_mut(id);
         phase.reference_price = OptionalPrice::some(price);
-        phase.recentred_at = self.features.corrections_0_3.then_some(trade_count);
+        phase.recentred_at = self.features.recentres_collars().then_some(trade_count);
         self.publish_collars(id, out);
     }
 
@@ -64,7 +64,7 @@ impl StateMachine {
             return [reference.get(); 2];
         }
         let last = if self.is_recentred(id) { reference } else { instrument.statistics.last_price.or(reference) };
-        let fixed = if self.features.corrections_0_3 { reference.or(last) } else { reference };
+        let fixed = if self.features.centres_static_collar_on_last_trade() { reference.or(last) } else { reference };
         // A price from before `price_min` was raised centres no collar.
         [fixed, last].map(|centre| centre.get().filter(|&price| price > instrument.grid().price(0)))
     }
@@ -74,7 +74,7 @@ impl StateMachine {
     /// they have moved.
     pub(crate) fn follow_breach<S: EventSink>(&mut self, id: Locate, tick: u32, out: &mut Outbox<'_, S>) -> bool {
         let grid = self.instruments.get(id).grid();
-        let moves = self.features.corrections_0_3 && grid.contains(grid.price(tick));
+        let moves = self.features.recentres_collars() && grid.contains(grid.price(tick));
         if moves {
             self.recentre(id, grid.price(tick), out);
         }
@@ -86,8 +86,7 @@ impl StateMachine {
         let last = self.instruments.get(id).statistics.last_price;
         let phase = self.instruments.phase_mut(id);
         let is_missing = phase.reference_price == OptionalPrice::NONE && phase.parameters.has_static_collar();
-        let rule_applies = self.features.corrections_0_3 && !self.features.corrections_0_4;
-        if is_missing && rule_applies && last != OptionalPrice::NONE {
+        if is_missing && self.features.adopts_last_price_as_reference() && last != OptionalPrice::NONE {
             phase.reference_price = last;
             self.publish_collars(id, out);
         }
@@ -117,7 +116,7 @@ impl StateMachine {
     /// can be a close of the current date.
     #[inline]
     pub(crate) fn close_before_day(&self, id: Locate) -> OptionalPrice {
-        if self.features.corrections_0_4 && self.day.open {
+        if self.features.keeps_close_of_earlier_date() && self.day.open {
             self.instruments.phase(id).close_before_date
         } else {
             self.instruments.get(id).statistics.previous_close_price
@@ -211,7 +210,7 @@ impl StateMachine {
     /// With `corrections_0_3`, publishes a collared instrument's listing. Call it when its reference price has changed
     /// during a day.
     pub(crate) fn publish_collars<S: EventSink>(&self, id: Locate, out: &mut Outbox<'_, S>) {
-        if self.features.corrections_0_3 && self.instruments.get(id).collared {
+        if self.features.publishes_collars() && self.instruments.get(id).collared {
             self.publish_listing(id, out);
         }
     }

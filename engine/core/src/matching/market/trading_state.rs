@@ -161,7 +161,7 @@ impl StateMachine {
             let reason = unfilled(to == Trading || from.is_auction());
             self.cancel_book(id, BookKind::Call, reason, out);
         }
-        if to == Closed && self.features.corrections_0_4 {
+        if to == Closed && self.features.cancels_on_close_orders_in_slices() {
             self.cancel_on_close_within_budget(id, unfilled(from == ClosingAuction), out);
         } else if to == Closed || (to == Trading && from == ClosingAuction) {
             let reason = unfilled(from == ClosingAuction);

@@ -49,7 +49,7 @@ impl StateMachine {
     ) {
         let owner = owner(session, options.user_ref_idx);
         if let Some(part) = parts.find(PartTag::SESSION_TERMS)
-            && self.features.corrections_0_3
+            && self.features.reports_session_terms()
         {
             self.sessions.wants_terms[session.0 as usize] = part.u8() == Some(flag::YES);
             self.report_session_terms(session, out);
@@ -70,7 +70,7 @@ impl StateMachine {
         };
         match parts.find(PartTag::OPEN_ORDERS).and_then(|part| part.u8()) {
             Some(open_orders::OWN) => {}
-            Some(open_orders::FIRM_SESSIONS) if self.features.corrections_0_5 => {
+            Some(open_orders::FIRM_SESSIONS) if self.features.lists_firm_sessions() => {
                 let mark = self.report_firm_sessions(session, out);
                 return self.respond_to_query(session, Some(mark), response, out);
             }
@@ -174,7 +174,7 @@ impl StateMachine {
     }
 
     fn charge_balances(&mut self, id: SessionId, count: usize, now: Timestamp) {
-        if self.features.corrections_0_3 {
+        if self.features.limits_balance_queries() {
             let cost = count.saturating_sub(BALANCES_FREE) as u64 * COST_PER_BALANCE_NS;
             let paid_at = &mut self.sessions.balances_paid_at[id.0 as usize];
             paid_at.0 = paid_at.0.max(now.0).saturating_add(cost);

@@ -21,7 +21,7 @@ impl StateMachine {
     #[inline(never)]
     pub(crate) fn is_reduction_refused(&mut self, slot: u32, total: Quantity, sink: &mut impl EventSink) -> bool {
         let order = self.pool.order(slot);
-        let quantity = if self.features.corrections_0_5 { total - order.executed } else { total };
+        let quantity = if self.features.checks_open_notional() { total - order.executed } else { total };
         if self.is_below_notional_min(order.instrument(), self.notional_price(slot), quantity) {
             return true;
         }
@@ -81,7 +81,9 @@ impl StateMachine {
     /// order.
     #[inline(always)]
     pub(crate) fn is_slice_too_small(&self, id: Locate, price: u64, slice_min: Quantity) -> bool {
-        !slice_min.is_zero() && self.features.corrections_0_5 && self.is_below_notional_min(id, price, slice_min)
+        !slice_min.is_zero()
+            && self.features.checks_slice_notional()
+            && self.is_below_notional_min(id, price, slice_min)
     }
 
     /// The price at which a pegged order, or a stop without a limit, counts for the minimum notional. Its valuation can
@@ -89,7 +91,7 @@ impl StateMachine {
     pub(crate) fn floating_price(&self, id: Locate, side: Side, limit: i64, valuation: u64) -> u64 {
         let reference = self.instruments.phase(id).reference_price.get().filter(|_| self.is_banded(id));
         let market = reference.map(i64::unsigned_abs).or(self.known_price(id));
-        let Some(market) = market.filter(|_| self.features.corrections_0_5) else {
+        let Some(market) = market.filter(|_| self.features.values_floating_orders_at_market()) else {
             return valuation;
         };
         // An offer never trades below its limit.

@@ -50,7 +50,7 @@ impl StateMachine {
             }
         }
         let new_open = self.new_open(slot, Quantity(body.quantity.to_native()), out.sink);
-        let is_checked = changes_side && self.features.corrections_0_3;
+        let is_checked = changes_side && self.features.checks_changed_orders();
         let open = new_open.unwrap_or_else(|| self.open_of(slot));
         if open.is_zero() || (is_checked && !self.admit_sell_type(slot, body.side, open, out)) {
             return self.cancel_live(slot, CancelReason::User, out);

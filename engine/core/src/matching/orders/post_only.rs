@@ -44,7 +44,8 @@ impl StateMachine {
         let price = grid.magnitude(tick);
         let total = order.open + order.executed;
         let is_too_large = self.risk.is_tracking() && price > self.cap(order, detail);
-        let is_too_small = self.features.corrections_0_3 && self.is_below_notional_min(order.instrument, price, total);
+        let is_too_small =
+            self.features.checks_repriced_notional() && self.is_below_notional_min(order.instrument, price, total);
         if is_too_large || is_too_small || self.is_slice_too_small(order.instrument, price, order.admitted.slice_min())
         {
             return self.cancel_remainder(order, outcome.left, reason, out);

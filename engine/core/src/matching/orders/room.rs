@@ -29,7 +29,7 @@ impl StateMachine {
     #[inline(never)]
     fn takes_reserved_room(&self, id: Locate, order: Admitted, price: i64, options: &Options) -> bool {
         let is_held = order.stop || order.peg;
-        if !self.features.corrections_0_5 || (order.rests_at.is_none() && !is_held) {
+        if !self.features.reserves_room_for_band() || (order.rests_at.is_none() && !is_held) {
             return false;
         }
         let orders_max = self.bounds.open_orders_max;

@@ -152,9 +152,9 @@ impl<'a> Options<'a> {
         for part in parts {
             let exists = match part.tag {
                 PartTag::ATTRIBUTED => features.attribution,
-                PartTag::CASH_ORDER_QUANTITY => features.corrections_0_3,
+                PartTag::CASH_ORDER_QUANTITY => features.has_funded_market_buys(),
                 PartTag::KEEP_PRIORITY | PartTag::ORDER_SCALE | PartTag::LONG_CLIENT_ORDER_ID => {
-                    features.corrections_0_4
+                    features.has_client_options()
                 }
                 _ => true,
             };

@@ -28,7 +28,8 @@ impl StateMachine {
         client_order_id: [u8; 14],
         out: &mut Outbox<'_, S>,
     ) {
-        let reason = if reason.is_detailed() && !self.features.reject_reasons { RejectReason::Other } else { reason };
+        let reason =
+            if reason.is_detailed() && !self.features.details_reject_reasons() { RejectReason::Other } else { reason };
         let user_ref = owner_ref(owner, number);
         let rejected = Rejected { user_ref, reason, client_order_id };
         out.deliver(&mut self.sessions, owner_session(owner), Event::Rejected(&rejected));

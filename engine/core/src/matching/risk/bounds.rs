@@ -45,7 +45,7 @@ impl StateMachine {
     ) -> Result<RiskBounds, Refusal> {
         // With the policy `Ignore`, the part reaches this rule even without the feature.
         let assets_max = match record.parts().find(PartTag::ASSETS_MAX) {
-            Some(part) if self.features.corrections_0_4 => part.u32().ok_or(Refusal::Value)?,
+            Some(part) if self.features.has_assets_max() => part.u32().ok_or(Refusal::Value)?,
             _ => pending.risk_bounds.assets_max,
         };
         let bounds = RiskBounds {

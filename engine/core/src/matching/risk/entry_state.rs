@@ -102,7 +102,7 @@ impl StateMachine {
             self.risk.ledger.clear_mismatch();
         }
         // A kill also freezes money, so only enabling ends it.
-        let keeps_kill = self.features.corrections_0_4 && state == EntryState::Disabled;
+        let keeps_kill = self.features.keeps_kill_until_enabled() && state == EntryState::Disabled;
         let set = |entry: &mut EntryState| {
             let before = *entry;
             if !(keeps_kill && before == EntryState::Killed) {

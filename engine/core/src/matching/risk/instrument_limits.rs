@@ -49,7 +49,7 @@ impl StateMachine {
         };
         // A replacement may keep what a fill has left, but must not reduce an order to less than the minimum.
         let is_reduction =
-            self.features.corrections_0_5 && replaced.is_some_and(|slot| order.open < self.open_of(slot));
+            self.features.checks_open_notional() && replaced.is_some_and(|slot| order.open < self.open_of(slot));
         let quantity = if is_reduction { order.open } else { order.total };
         if self.is_below_notional_min(order.instrument, price, quantity)
             || self.is_slice_too_small(order.instrument, price, slice_min)

@@ -82,7 +82,7 @@ impl StateMachine {
         }
         let match_number = MatchNumber(trade.match_number);
         out.book(trade.instrument, || BookEvent::Broken(match_number));
-        if self.features.live_prices {
+        if self.features.restores_last_price() {
             self.restore_last_price(&trade, out);
         }
         self.report_settlement(trade.instrument, out);

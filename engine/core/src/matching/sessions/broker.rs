@@ -18,7 +18,7 @@ impl StateMachine {
         let is_drop_copy = record.parts().find(PartTag::DROP_COPY).is_some();
         let is_broker = match part {
             None => false,
-            Some(_) if !self.features.corrections_0_4 => false,
+            Some(_) if !self.features.has_brokers() => false,
             Some(part) if part.u8() == Some(1) && !is_drop_copy => true,
             Some(_) => return Err(Refusal::Value),
         };

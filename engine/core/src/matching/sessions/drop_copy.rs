@@ -26,7 +26,7 @@ impl StateMachine {
             None => None,
         };
         // Release 0.3.0 refuses this letter in the same way.
-        if scope == Some(DropCopy::Funds) && !self.features.corrections_0_4 {
+        if scope == Some(DropCopy::Funds) && !self.features.has_funds_drop_copy() {
             return Err(Refusal::Value);
         }
         let before = self.drop_copy_session(id, pending);

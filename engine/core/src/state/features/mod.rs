@@ -2,6 +2,7 @@
 
 pub(crate) mod active;
 pub(crate) mod confirmation;
+mod corrections;
 pub(crate) mod guard;
 pub(crate) mod order_rule;
 pub(crate) mod registry;

@@ -36,7 +36,7 @@ impl StateMachine {
             _ => return Ok(None),
         };
         let quote_fee_max = match record.parts().find(PartTag::QUOTE_FEE_MAX) {
-            Some(part) if self.features.corrections_0_3 => part.u32().ok_or(Refusal::Value)?,
+            Some(part) if self.features.has_quote_fees() => part.u32().ok_or(Refusal::Value)?,
             _ => 0,
         };
         let funding = part.alpha().and_then(|fees| Funding::from_bytes(fees, quote_fee_max)).ok_or(Refusal::Value)?;
@@ -96,7 +96,7 @@ impl StateMachine {
     pub(crate) fn remove_funds_state(&mut self) {
         self.risk.ledger.transfers.precisions.clear();
         // Staged records may set a precision.
-        if self.features.corrections_0_3 {
+        if self.features.has_asset_precisions() {
             self.discard_staged();
         }
         for refusal in self.command_results.refusals_mut() {

@@ -69,7 +69,7 @@ impl StateMachine {
     ) -> Result<(), RejectReason> {
         // The scan for a minimum quantity knows no budget.
         let is_plain = !order.may_rest && !replaces && options.min_quantity.is_zero();
-        if !self.features.corrections_0_3 || !is_plain || !self.instruments.get(order.instrument).collared {
+        if !self.features.has_funded_market_buys() || !is_plain || !self.instruments.get(order.instrument).collared {
             return Err(RejectReason::LimitRequired);
         }
         let ledger = &self.risk.ledger;

@@ -16,7 +16,7 @@ impl StateMachine {
     /// Returns whether a mismatch in the ledger freezes withdrawals, and keeps trading suspended.
     #[inline(always)]
     pub fn is_stopped_by_ledger(&self) -> bool {
-        self.risk.ledger.has_mismatch() && self.features.corrections_0_5
+        self.risk.ledger.has_mismatch() && self.features.stops_on_ledger_mismatch()
     }
 
     /// Like [`Self::is_stopped_by_ledger`], but false if only the running sums are wrong, so that nothing can be

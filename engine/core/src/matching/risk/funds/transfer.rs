@@ -26,12 +26,12 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
         // With the policy `Ignore`, the parts reach this rule even without their feature.
-        let parts = if self.features.corrections_0_3 { record.parts() } else { Parts::NONE };
+        let parts = if self.features.has_transfer_series() { record.parts() } else { Parts::NONE };
         let terms = TransferTerms::read(&Transfer::from_archived(body), parts).ok_or(Refusal::Value)?;
         self.check_decidable(&terms)?;
         let verdict = self.check_terms(&terms);
         // Until the first asset exists, the feature `funds` can be reverted, and would take the outcome with it.
-        let is_final = self.features.corrections_0_3 && self.risk.ledger.is_used();
+        let is_final = self.features.has_final_transfers() && self.risk.ledger.is_used();
         let outcome = match verdict {
             Err(why) if !is_final => return Err(why),
             Err(why) => Transferred::refused(terms, why),
@@ -76,7 +76,7 @@ impl StateMachine {
             None => TransferState::Applied,
         };
         self.store_transfer(outcome.terms, state);
-        if self.features.corrections_0_3 && !self.day.open {
+        if self.features.has_final_transfers() && !self.day.open {
             self.risk.ledger.transfers.unreported.push(outcome);
         }
         out.control(&Control::Transferred(outcome));
@@ -94,7 +94,7 @@ impl StateMachine {
     /// The checks whose refusal uses no id, so that the operator can send the same transfer again.
     fn check_decidable(&self, terms: &TransferTerms) -> Result<(), Refusal> {
         let is_booking = terms.direction.is_booking();
-        if is_booking && !self.features.corrections_0_5 {
+        if is_booking && !self.features.books_differences() {
             // An earlier release does not know the direction.
             return Err(Refusal::Value);
         }
@@ -141,14 +141,14 @@ impl StateMachine {
         let is_firm_killed = terms.firm != FirmId::FEES && self.risk.firm(terms.firm).entry == EntryState::Killed;
         let is_killed = is_firm_killed || self.risk.entry == EntryState::Killed;
         let takes_money = terms.series != 0 && terms.direction == Direction::Withdrawal;
-        self.features.corrections_0_4
+        self.features.freezes_withdrawals()
             && takes_money
             && (is_killed || self.is_suspended() || self.is_stopped_by_ledger())
     }
 
     /// The two-operator rule: a manual transfer takes effect when a second operator sends the same terms.
     fn confirm_transfer(&mut self, terms: &TransferTerms, record: &Record<'_>) -> Result<(), Refusal> {
-        if terms.series != 0 || !self.confirmation.is_needed || !self.features.corrections_0_3 {
+        if terms.series != 0 || !self.confirmation.is_needed || !self.features.confirms_manual_transfers() {
             return Ok(());
         }
         let own = TransferState::Unconfirmed(digest::bytes(user(record)));
@@ -166,7 +166,7 @@ impl StateMachine {
 
     /// The number of manual transfers that each account stores.
     pub fn transfers_kept(&self) -> usize {
-        if self.features.corrections_0_3 { TRANSFERS_KEPT_MAX } else { TRANSFERS_KEPT }
+        if self.features.stores_more_transfers() { TRANSFERS_KEPT_MAX } else { TRANSFERS_KEPT }
     }
 
     /// Reports the outcomes that were decided while no trading session, and so no stream, existed.
@@ -181,7 +181,7 @@ impl StateMachine {
     }
 
     pub(crate) fn has_precisions(&self) -> bool {
-        self.features.funds && self.features.corrections_0_3
+        self.features.funds && self.features.has_asset_precisions()
     }
 
     /// Checks that a precision is valid and fits the capacity. Returns its asset.

@@ -1,10 +1,11 @@
 //! Writes client events to the event log, with a rate limit so that unauthenticated clients cannot
 //! flood it.
 
-use super::{OrderEntry, StreamSource, reason};
+use super::{OrderEntry, StreamSource};
 use crate::gateway::link::Role;
 use lockstep_net::ConnectionId;
 use lockstep_record::SessionId;
+use lockstep_record::command::DisconnectReason;
 use lockstep_runtime::counters::DISCONNECT_CAUSES;
 use lockstep_runtime::event_log::{Bucket, DisconnectCause, LogEvent, LoginRefusal, emit};
 use std::net::SocketAddr;
@@ -30,15 +31,15 @@ impl ClientLog {
     }
 }
 
-fn disconnect_reason(why: u8) -> DisconnectCause {
+fn disconnect_cause(why: DisconnectReason) -> DisconnectCause {
     match why {
-        reason::TOO_SLOW => DisconnectCause::TooSlow,
-        reason::TIMED_OUT => DisconnectCause::Silent,
-        reason::VIOLATION => DisconnectCause::Violation,
-        reason::IO_ERROR => DisconnectCause::NetworkError,
-        reason::TERM_ENDED => DisconnectCause::TermEnded,
-        reason::LINK_LOST => DisconnectCause::LinkLost,
-        _ => DisconnectCause::ClientClosed,
+        DisconnectReason::TooSlow => DisconnectCause::TooSlow,
+        DisconnectReason::TimedOut => DisconnectCause::Silent,
+        DisconnectReason::Violation => DisconnectCause::Violation,
+        DisconnectReason::IoError => DisconnectCause::NetworkError,
+        DisconnectReason::NodeStop => DisconnectCause::TermEnded,
+        DisconnectReason::LinkLost => DisconnectCause::LinkLost,
+        DisconnectReason::PeerClosed | DisconnectReason::Suppressed => DisconnectCause::ClientClosed,
     }
 }
 
@@ -80,9 +81,9 @@ impl<S: StreamSource> OrderEntry<S> {
         }
     }
 
-    /// Logs the end of a logged-in connection. `why` is a reason of a Disconnect record.
-    pub(super) fn log_disconnect(&mut self, session: SessionId, address: SocketAddr, why: u8) {
-        self.log_session_end(session, address, disconnect_reason(why));
+    /// Logs the end of a logged-in connection.
+    pub(super) fn log_disconnect(&mut self, session: SessionId, address: SocketAddr, why: DisconnectReason) {
+        self.log_session_end(session, address, disconnect_cause(why));
     }
 
     pub(super) fn log_session_end(&mut self, session: SessionId, address: SocketAddr, why: DisconnectCause) {
@@ -123,12 +124,12 @@ impl<S: StreamSource> OrderEntry<S> {
     }
 
     /// Logs that the venue closed a connection that had not logged in.
-    pub(super) fn log_unauthenticated_close(&mut self, address: SocketAddr, why: u8) {
-        if ![reason::TIMED_OUT, reason::VIOLATION].contains(&why) {
+    pub(super) fn log_unauthenticated_close(&mut self, address: SocketAddr, why: DisconnectReason) {
+        if !matches!(why, DisconnectReason::TimedOut | DisconnectReason::Violation) {
             return;
         }
         if let Some(suppressed) = self.client_log.unauthenticated.take(self.now_ns) {
-            emit(LogEvent::ClosedBeforeLogin { address, why: disconnect_reason(why), suppressed });
+            emit(LogEvent::ClosedBeforeLogin { address, why: disconnect_cause(why), suppressed });
         }
     }
 }

@@ -13,10 +13,11 @@
 //! slot until the earlier logins have been looked up. Meanwhile the driver accepts no other
 //! connection.
 
-use super::{Closing, Connection, OrderEntry, Out, StreamSource, reason};
+use super::{Closing, Connection, OrderEntry, Out, StreamSource};
 use crate::passwords::network_of;
 use lockstep_net::ConnectionId;
 use lockstep_record::SessionId;
+use lockstep_record::command::DisconnectReason;
 use lockstep_runtime::keyed_hash::KeyedHash;
 use std::net::IpAddr;
 
@@ -117,7 +118,7 @@ impl<S: StreamSource> OrderEntry<S> {
                 Admission::Refuse(id) => (id, &self.counters.refused),
             };
             counter.add(1);
-            self.drop_connection(id, reason::PEER_CLOSED, false, out);
+            self.drop_connection(id, DisconnectReason::PeerClosed, false, out);
         };
         self.eviction_due_ns = must_wait.then_some(self.now_ns + RETRY_INTERVAL_NS);
         out.suspend_accepts(must_wait);

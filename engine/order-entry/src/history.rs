@@ -6,8 +6,9 @@
 //! incomplete.
 
 use super::rolled::send_first_available;
-use super::{OrderEntry, Out, PendingLogin, StreamSource, reason};
+use super::{OrderEntry, Out, PendingLogin, StreamSource};
 use lockstep_net::ConnectionId;
+use lockstep_record::command::DisconnectReason;
 use lockstep_record::event::LoginRejectReason;
 use lockstep_record::{SessionId, StreamNumber};
 use lockstep_runtime::event_log::LoginRefusal;
@@ -85,7 +86,7 @@ impl<S: StreamSource> OrderEntry<S> {
         let same = |reader: &Reader| reader.session == session && reader.day == day;
         if let Some(older) = self.earlier.readers.iter().find(|r| same(r)).map(|r| r.id) {
             self.earlier.remove(older);
-            self.drop_connection(older, reason::PEER_CLOSED, false, out);
+            self.drop_connection(older, DisconnectReason::PeerClosed, false, out);
         }
         let earlier = &mut self.earlier;
         let has_capacity = earlier.readers.len() < earlier.readers_max;
@@ -243,7 +244,7 @@ impl<S: StreamSource> OrderEntry<S> {
                 send_first_available(id, &next.session_name, first, out);
             }
             self.earlier.remove(id);
-            self.drop_connection(id, reason::IO_ERROR, true, out);
+            self.drop_connection(id, DisconnectReason::IoError, true, out);
             return;
         };
         // If the chunk no longer fits, it is read again later.
@@ -280,7 +281,7 @@ impl<S: StreamSource> OrderEntry<S> {
             let is_stalled = now_ns.saturating_sub(reader.progress_ns) > timeout_ns;
             if is_stalled {
                 self.counters.timed_out.add(1);
-                self.drop_connection(id, reason::TIMED_OUT, false, out);
+                self.drop_connection(id, DisconnectReason::TimedOut, false, out);
             }
             return !is_stalled;
         }
@@ -292,7 +293,7 @@ impl<S: StreamSource> OrderEntry<S> {
         let capacity = (capacity - SEND_RESERVE).min(CHUNK_LENGTH);
         let Readers { streams, readers, .. } = &mut self.earlier;
         if !streams.read(id.0, cursor, capacity, &mut readers[at].buffer) {
-            self.drop_connection(id, reason::IO_ERROR, false, out);
+            self.drop_connection(id, DisconnectReason::IoError, false, out);
             return false;
         }
         true

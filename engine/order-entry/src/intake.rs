@@ -1,9 +1,9 @@
 //! Turns the bytes of a connection into command records.
 
-use super::{OrderEntry, Out, StreamSource, Waiting, reason};
+use super::{OrderEntry, Out, StreamSource, Waiting};
 use crate::gateway::link::Origin;
 use lockstep_net::ConnectionId;
-use lockstep_record::command::Logout;
+use lockstep_record::command::{DisconnectReason, Logout};
 use lockstep_record::{
     ConnectionEpoch, RECORD_LENGTH_MAX, RecordWriter, STALE_PART_LENGTH, SessionId, Source, mark_stale,
 };
@@ -155,12 +155,12 @@ impl<S: StreamSource> OrderEntry<S> {
         if !response.is_empty() {
             out.send_all(id, response);
         }
-        self.drop_connection(id, reason::VIOLATION, true, out);
+        self.drop_connection(id, DisconnectReason::Violation, true, out);
     }
 
     fn log_out(&mut self, id: ConnectionId, before: State, out: &mut impl Out) {
         if before != State::LoggedIn {
-            self.drop_connection(id, reason::PEER_CLOSED, false, out);
+            self.drop_connection(id, DisconnectReason::PeerClosed, false, out);
             return;
         }
         self.leave(id, DisconnectCause::LoggedOut, out);
@@ -173,7 +173,7 @@ impl<S: StreamSource> OrderEntry<S> {
         match self.connection(id) {
             // A gateway reports its client's departure in a packet. This is the end of the gateway itself.
             Some(connection) if connection.link.is_some() => {
-                self.drop_connection(id, reason::PEER_CLOSED, false, out);
+                self.drop_connection(id, DisconnectReason::PeerClosed, false, out);
             }
             // It is closed once the rest of the ended day has been sent.
             Some(connection) if connection.ending => {}
@@ -192,7 +192,7 @@ impl<S: StreamSource> OrderEntry<S> {
         let epoch = connection.epoch;
         if session == SessionId::NONE {
             // The connection reads an earlier day, so it is not the session's connection.
-            self.drop_connection(id, reason::PEER_CLOSED, true, out);
+            self.drop_connection(id, DisconnectReason::PeerClosed, true, out);
             return;
         }
         if connection.leaving.is_some() {

@@ -51,7 +51,7 @@ use limits::window::Window;
 use lockstep_config::AddressRange;
 use lockstep_net::ConnectionId;
 use lockstep_pipeline::status::batch_times::BatchTimes;
-use lockstep_record::command::{Disconnect, Login};
+use lockstep_record::command::{Disconnect, DisconnectReason, Login};
 use lockstep_record::{ConnectionEpoch, Gateway as GatewayId, RecordWriter, SessionId, Source, StreamNumber};
 use lockstep_runtime::counters::Counters;
 use lockstep_runtime::event_log::DisconnectCause;
@@ -200,31 +200,15 @@ enum Waiting {
     Login(ConnectionId, SessionId),
     Resume(ConnectionId),
     Logout(ConnectionId, SessionId, ConnectionEpoch),
-    Disconnect(ConnectionId, SessionId, ConnectionEpoch, u8),
+    Disconnect(ConnectionId, SessionId, ConnectionEpoch, DisconnectReason),
 }
 
 impl Waiting {
     /// The end of a connection that a suppressed leader has dropped. Its client gets a grace period.
     fn dropped(id: ConnectionId, session: SessionId, epoch: ConnectionEpoch, is_link: bool) -> Self {
-        let why = if is_link { reason::LINK_LOST } else { reason::SUPPRESSED };
+        let why = if is_link { DisconnectReason::LinkLost } else { DisconnectReason::Suppressed };
         Self::Disconnect(id, session, epoch, why)
     }
-}
-
-/// Reasons of a Disconnect record (journal-format.md).
-mod reason {
-    pub const PEER_CLOSED: u8 = 1;
-    pub const TIMED_OUT: u8 = 2;
-    pub const VIOLATION: u8 = 3;
-    pub const IO_ERROR: u8 = 4;
-    /// The client's next message is no longer retained.
-    pub const TOO_SLOW: u8 = 6;
-    /// A gateway's link has ended, but its client may still be connected.
-    pub const LINK_LOST: u8 = lockstep_record::command::Disconnect::LINK_LOST;
-    /// The leader has dropped a direct client while its output was suppressed.
-    pub const SUPPRESSED: u8 = lockstep_record::command::Disconnect::SUPPRESSED;
-    /// Only for the event log: no record is written after a term has ended.
-    pub const TERM_ENDED: u8 = u8::MAX;
 }
 
 /// Most bytes copied from a stream file in one step for one connection.
@@ -471,8 +455,9 @@ impl<S: StreamSource> OrderEntry<S> {
         let open = self.connections.iter().flatten();
         let open = open.filter(|connection| had_led && !connection.is_watch());
         let open: Vec<ConnectionId> = open.map(|connection| connection.id).collect();
+        // The reason reaches only the event log: no record is written after a term has ended.
         for id in open {
-            self.drop_connection(id, reason::TERM_ENDED, false, out);
+            self.drop_connection(id, DisconnectReason::NodeStop, false, out);
         }
         self.waiting.clear();
         if self.suspended.0 == term_tag {
@@ -568,12 +553,12 @@ impl<S: StreamSource> OrderEntry<S> {
         self.lagging_blocked -= usize::from(connection.is_send_blocked);
         self.open -= 1;
         self.counters.open.set(self.open as u64);
-        let why = if by_error { reason::IO_ERROR } else { reason::PEER_CLOSED };
+        let why = if by_error { DisconnectReason::IoError } else { DisconnectReason::PeerClosed };
         self.end_session(&connection, connection.disconnect_reason(why));
     }
 
     /// Writes the disconnect of a logged-in connection to the log, and removes the connection from its session.
-    fn end_session(&mut self, connection: &Connection, why: u8) {
+    fn end_session(&mut self, connection: &Connection, why: DisconnectReason) {
         if connection.session == SessionId::NONE {
             return;
         }
@@ -595,7 +580,7 @@ impl<S: StreamSource> OrderEntry<S> {
 
     /// Closes a connection from the venue's side. The disconnect is written to the log; the slot becomes free when the
     /// driver reports the close.
-    fn drop_connection(&mut self, id: ConnectionId, why: u8, flush: bool, out: &mut impl Out) {
+    fn drop_connection(&mut self, id: ConnectionId, why: DisconnectReason, flush: bool, out: &mut impl Out) {
         if self.connection(id).is_some() {
             self.disconnect(id, why);
             self.close(id, flush, out);
@@ -603,7 +588,7 @@ impl<S: StreamSource> OrderEntry<S> {
     }
 
     /// Ends a connection, but leaves its socket open. The disconnect is written to the log, and later input is ignored.
-    fn disconnect(&mut self, id: ConnectionId, why: u8) {
+    fn disconnect(&mut self, id: ConnectionId, why: DisconnectReason) {
         let Some(connection) = self.connection(id) else {
             return;
         };
@@ -644,9 +629,15 @@ impl<S: StreamSource> OrderEntry<S> {
         }
     }
 
-    fn write_disconnect(&mut self, id: ConnectionId, session: SessionId, epoch: ConnectionEpoch, why: u8) -> bool {
+    fn write_disconnect(
+        &mut self,
+        id: ConnectionId,
+        session: SessionId,
+        epoch: ConnectionEpoch,
+        why: DisconnectReason,
+    ) -> bool {
         let source = Source { session, epoch, gateway: self.id };
-        let body = Disconnect { connection: id.0, reason: why, _reserved: [0; 7] };
+        let body = Disconnect { connection: id.0, reason: why as u8, _reserved: [0; 7] };
         let Some(space) = self.ingress.claim(64) else {
             return false;
         };
@@ -741,7 +732,7 @@ impl<S: StreamSource> OrderEntry<S> {
                 }
                 TimerAction::LoginTimedOut | TimerAction::PeerTimedOut => {
                     self.counters.timed_out.add(1);
-                    self.drop_connection(id, reason::TIMED_OUT, false, out);
+                    self.drop_connection(id, DisconnectReason::TimedOut, false, out);
                 }
             }
         }

@@ -2,13 +2,13 @@
 //! its response after the commit.
 
 use super::redirect::LoginTarget;
-use super::{AcceptedLogin, Connection, OrderEntry, Out, PendingLogin, SessionEntry, StreamSource, Waiting, reason};
+use super::{AcceptedLogin, Connection, OrderEntry, Out, PendingLogin, SessionEntry, StreamSource, Waiting};
 use crate::gateway::link::{self, Role};
 use crate::limits::logins::Allowance;
 use crate::passwords;
 use crate::passwords::{Finding, Verdict};
 use lockstep_net::ConnectionId;
-use lockstep_record::command::Login;
+use lockstep_record::command::{DisconnectReason, Login};
 use lockstep_record::event::LoginRejectReason;
 use lockstep_record::{ConnectionEpoch, PartTag, Policy, RECORD_LENGTH_MAX, RecordWriter, SessionId, Source};
 use lockstep_runtime::event_log::LoginRefusal;
@@ -57,7 +57,7 @@ impl<S: StreamSource> OrderEntry<S> {
     /// Drops a login whose client has shut down its sending side before the response.
     pub fn handle_left(&mut self, id: ConnectionId, out: &mut impl Out) {
         if self.connection(id).is_some_and(|c| c.login.is_some() || c.link.is_some()) {
-            self.drop_connection(id, reason::PEER_CLOSED, false, out);
+            self.drop_connection(id, DisconnectReason::PeerClosed, false, out);
         }
     }
 
@@ -178,14 +178,18 @@ impl<S: StreamSource> OrderEntry<S> {
         if connection.soup.login_rejected(why, &mut response).is_some() {
             out.send_all(id, &response);
         }
-        self.drop_connection(id, reason::PEER_CLOSED, true, out);
+        self.drop_connection(id, DisconnectReason::PeerClosed, true, out);
     }
 
     /// Accepts a committed login, schedules the replay of missed messages, and resumes reading.
     pub(super) fn accept_login(&mut self, accepted: &AcceptedLogin, out: &mut impl Out) {
         let AcceptedLogin { id, session, first, .. } = *accepted;
         // A gateway repeats a login whose link has ended, so the session's orders must not be cancelled yet.
-        let if_gone = if self.session_entry(session).is_login_linked { reason::LINK_LOST } else { reason::PEER_CLOSED };
+        let if_gone = if self.session_entry(session).is_login_linked {
+            DisconnectReason::LinkLost
+        } else {
+            DisconnectReason::PeerClosed
+        };
         let Some(connection) = self.bind_session(accepted, if_gone) else {
             return;
         };
@@ -215,7 +219,11 @@ impl<S: StreamSource> OrderEntry<S> {
 
     /// Gives a connection its session and its position in the stream. If it has ended meanwhile, the state machine
     /// still considers it connected, so a Disconnect with the reason `if_gone` is written.
-    pub(super) fn bind_session(&mut self, accepted: &AcceptedLogin, if_gone: u8) -> Option<&mut Connection> {
+    pub(super) fn bind_session(
+        &mut self,
+        accepted: &AcceptedLogin,
+        if_gone: DisconnectReason,
+    ) -> Option<&mut Connection> {
         let AcceptedLogin { id, session, epoch, first, next, .. } = *accepted;
         self.session_entry(session).next_number = next.0;
         let now_ns = self.now_ns;
@@ -262,7 +270,7 @@ impl<S: StreamSource> OrderEntry<S> {
         });
         let is_older = |c: &&Connection| Some(c.session) == session && c.id != id;
         if let Some(older) = self.connections.iter().flatten().find(is_older) {
-            self.drop_connection(older.id, reason::PEER_CLOSED, false, out);
+            self.drop_connection(older.id, DisconnectReason::PeerClosed, false, out);
         }
         if !lagging {
             self.end_connection(id, true, out);

@@ -4,9 +4,10 @@
 //! The history worker reads them, one chunk per request, so a slow client holds no buffer. A login is checked before
 //! its record is written. A refusal therefore neither replaces the session's connection nor cancels its orders.
 
-use super::{OrderEntry, Out, REPLAY_CHUNK, StreamSource, Waiting, reason};
+use super::{OrderEntry, Out, REPLAY_CHUNK, StreamSource, Waiting};
 use lockstep_net::ConnectionId;
 use lockstep_record::SessionId;
+use lockstep_record::command::DisconnectReason;
 use lockstep_record::event::LoginRejectReason;
 use lockstep_runtime::event_log::LoginRefusal;
 use lockstep_storage::streams::{StreamCursor, StreamDay, Unavailable};
@@ -171,7 +172,7 @@ impl<S: StreamSource> OrderEntry<S> {
                 Err(Unavailable::Unreadable) => connection.read_due_ns = now_ns + RETRY_NS,
                 Err(Unavailable::Trimmed(first)) => {
                     send_first_available(id, &next.session_name, first, out);
-                    self.drop_connection(id, reason::TOO_SLOW, true, out);
+                    self.drop_connection(id, DisconnectReason::TooSlow, true, out);
                 }
             }
         }

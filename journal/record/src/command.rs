@@ -14,6 +14,7 @@
 
 use crate::codes::acknowledge_policy;
 use crate::field::FieldValue;
+use crate::letter_enum;
 use crate::record::{Body, Kind, Policy, Record};
 use rkyv::rancor::Failure;
 use rkyv::ser::writer::Buffer;
@@ -150,8 +151,7 @@ bodies! {
     Disconnect / ArchivedDisconnect = DISCONNECT(3, "disconnect") v 1 Halt, 16 bytes {
         /// The connection handle from [`Login`].
         0 connection: u64,
-        /// 1 closed by the peer, 2 timeout, 3 protocol violation, 4 I/O error, 5 node shutdown, 6 too slow, 7 the link
-        /// to its gateway process was lost.
+        /// The number of a [`DisconnectReason`].
         8 reason: u8,
         9 _reserved: [u8; 7],
     }
@@ -785,17 +785,30 @@ bodies! {
     }
 }
 
-impl Disconnect {
-    /// The `reason` after a protocol violation.
-    pub const VIOLATION: u8 = 3;
-    /// The `reason` when the node shuts down. The session's grace period begins with the next term.
-    pub const NODE_STOP: u8 = 5;
-    /// The `reason` when a gateway's link ends while its client may still be connected. The gateway's grace period
-    /// begins.
-    pub const LINK_LOST: u8 = 7;
-    /// The `reason` when a leader has dropped a direct client while its output was suppressed, and serves again in the
-    /// same term. The venue's grace period begins.
-    pub const SUPPRESSED: u8 = 8;
+letter_enum! {
+    /// Why a connection ended without a logout. The value is the `reason` of a [`Disconnect`] record.
+    ///
+    /// A record can hold any other number too. The state machine treats it like `PeerClosed`.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum DisconnectReason {
+        /// The peer closed the connection.
+        PeerClosed = 1,
+        /// The connection timed out.
+        TimedOut = 2,
+        /// The client violated the protocol.
+        Violation = 3,
+        /// An I/O error ended the connection.
+        IoError = 4,
+        /// The node stops serving. The session's grace period begins with the next term.
+        NodeStop = 5,
+        /// The client's next message is no longer retained.
+        TooSlow = 6,
+        /// A gateway's link has ended, but its client may still be connected. The gateway's grace period begins.
+        LinkLost = 7,
+        /// A leader has dropped a direct client while its output was suppressed, and serves again in the same term.
+        /// The venue's grace period begins.
+        Suppressed = 8,
+    }
 }
 
 impl StartCancelOnly {

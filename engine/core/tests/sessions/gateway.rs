@@ -57,7 +57,7 @@ fn rejects(output: &[Output]) -> Vec<RejectReason> {
 }
 
 fn lose_link(driver: &mut Driver) {
-    driver.send(&[disconnected(1, 2, Disconnect::LINK_LOST)]);
+    driver.send(&[disconnected(1, 2, DisconnectReason::LinkLost as u8)]);
 }
 
 fn skip_next(driver: &mut Driver) {
@@ -93,7 +93,7 @@ fn a_token_survives_what_is_not_the_clients_doing() {
         |it| drop(it.send(&[bounds(128, 64)])),
         |it| drop(it.send(&[with_cancel_on_disconnect(&USERS[0])])),
         |it| {
-            it.send(&[disconnected(1, 2, Disconnect::NODE_STOP), roll_day(20_250_102)]);
+            it.send(&[disconnected(1, 2, DisconnectReason::NodeStop as u8), roll_day(20_250_102)]);
             it.timestamp += 5 * GRACE;
             it.term_start();
         },
@@ -114,7 +114,7 @@ fn each_other_end_of_a_connection_refuses_a_resume_with_its_reason() {
     let while_connected: [Case; 3] = [
         (|it| drop(it.send(&[command(1, 2, Logout { connection: 0 })])), LoggedOut, 0),
         (|it| drop(it.send(&[disconnected(1, 2, 1)])), Disconnected, 0),
-        (|it| drop(it.send(&[disconnected(1, 2, Disconnect::VIOLATION)])), Violation, 0),
+        (|it| drop(it.send(&[disconnected(1, 2, DisconnectReason::Violation as u8)])), Violation, 0),
     ];
     let at_any_time: [Case; 8] = [
         (|it| drop(it.send(&[login(1, &USERS[0], 0)])), NewerLogin, 1),
@@ -207,7 +207,7 @@ fn a_client_that_a_suppressed_leader_dropped_has_the_venues_grace_period() {
         driver.send(&[
             operator(SetGrace { grace }),
             login(1, &USERS[0], 0),
-            disconnected(1, 3, Disconnect::SUPPRESSED),
+            disconnected(1, 3, DisconnectReason::Suppressed as u8),
         ]);
         assert_eq!(driver.machine.open_order_count(), 1);
         let deadline = (grace != 0).then_some(Timestamp(driver.timestamp + grace));
@@ -222,7 +222,7 @@ fn a_client_that_a_suppressed_leader_dropped_has_the_venues_grace_period() {
 #[test]
 fn a_direct_connection_has_no_link_to_lose() {
     let mut driver = connected();
-    driver.send(&[login(1, &USERS[0], 0), disconnected(1, 3, Disconnect::LINK_LOST)]);
+    driver.send(&[login(1, &USERS[0], 0), disconnected(1, 3, DisconnectReason::LinkLost as u8)]);
     assert_eq!(driver.machine.open_order_count(), 0);
 }
 

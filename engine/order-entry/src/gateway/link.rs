@@ -5,9 +5,9 @@
 //! end: unless the gateway reports that the client is gone, the log records a lost link, which the gateway may resume.
 
 use crate::redirect::LoginTarget;
-use crate::{AcceptedLogin, Connection, OrderEntry, Out, StreamSource, Waiting, reason};
+use crate::{AcceptedLogin, Connection, OrderEntry, Out, StreamSource, Waiting};
 use lockstep_net::ConnectionId;
-use lockstep_record::command::Resume;
+use lockstep_record::command::{DisconnectReason, Resume};
 use lockstep_record::{
     ConnectionEpoch, GatewayLogin, RECORD_LENGTH_MAX, RecordWriter, ResumeRefusal, SessionId, Source,
 };
@@ -64,10 +64,11 @@ impl Connection {
     }
 
     /// The reason of the Disconnect record, if the connection ends because of `why`.
-    pub(crate) fn disconnect_reason(&self, why: u8) -> u8 {
-        let is_transport = [reason::PEER_CLOSED, reason::TIMED_OUT, reason::IO_ERROR].contains(&why);
+    pub(crate) fn disconnect_reason(&self, why: DisconnectReason) -> DisconnectReason {
+        let is_transport =
+            matches!(why, DisconnectReason::PeerClosed | DisconnectReason::TimedOut | DisconnectReason::IoError);
         match self.role() {
-            Some(Role::Opening(_) | Role::Resuming { .. }) if is_transport => reason::LINK_LOST,
+            Some(Role::Opening(_) | Role::Resuming { .. }) if is_transport => DisconnectReason::LinkLost,
             _ => why,
         }
     }
@@ -188,10 +189,10 @@ impl<S: StreamSource> OrderEntry<S> {
                 let role = Role::Departed;
                 connection.link = Some(Link { role, ..link });
                 let why = match why {
-                    Departure::Lost => reason::IO_ERROR,
-                    Departure::TimedOut => reason::TIMED_OUT,
-                    Departure::Violation => reason::VIOLATION,
-                    Departure::GatewayStop => reason::PEER_CLOSED,
+                    Departure::Lost => DisconnectReason::IoError,
+                    Departure::TimedOut => DisconnectReason::TimedOut,
+                    Departure::Violation => DisconnectReason::Violation,
+                    Departure::GatewayStop => DisconnectReason::PeerClosed,
                 };
                 self.drop_connection(id, why, true, out);
             }
@@ -297,7 +298,7 @@ impl<S: StreamSource> OrderEntry<S> {
     pub(crate) fn accept_resume(&mut self, accepted: &AcceptedLogin, applied: u64, out: &mut impl Out) {
         let id = accepted.id;
         let session = accepted.session;
-        if self.bind_session(accepted, reason::LINK_LOST).is_none() {
+        if self.bind_session(accepted, DisconnectReason::LinkLost).is_none() {
             return;
         }
         self.counters.resumed.add(1);
@@ -339,7 +340,7 @@ impl<S: StreamSource> OrderEntry<S> {
 
     pub(crate) fn refuse_link(&mut self, id: ConnectionId, reason: Refusal, text: &str, out: &mut impl Out) {
         send(id, &NodePacket::Refused { reason, text }, out);
-        self.drop_connection(id, reason::IO_ERROR, true, out);
+        self.drop_connection(id, DisconnectReason::IoError, true, out);
     }
 
     /// The term in which this node accepts links; 0 = none.

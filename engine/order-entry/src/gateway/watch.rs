@@ -4,10 +4,11 @@
 //! that the node is not reading, such as one whose login waits for a hash, and a confirmation is never silently lost.
 
 use super::link::{Link, Role, send};
-use crate::{CLOSES_MAX, Closing, Connection, OrderEntry, Out, StreamSource, reason, slot_of};
+use crate::{CLOSES_MAX, Closing, Connection, OrderEntry, Out, StreamSource, slot_of};
 use lockstep_net::ConnectionId;
 use lockstep_pipeline::secrets::gateway_keys::{GatewayKey, GatewayKeys};
 use lockstep_pipeline::status::upgrade_status::UpgradeStatus;
+use lockstep_record::command::DisconnectReason;
 use lockstep_runtime::keyed_hash::KeyedHash;
 use lockstep_runtime::platform::SharedPlatform;
 use lockstep_wire::link::{Hello, Key, NodePacket, Status};
@@ -137,7 +138,7 @@ impl<S: StreamSource> OrderEntry<S> {
     /// Makes `id` its gateway's watch connection, in place of any older one.
     pub(super) fn begin_watch(&mut self, id: ConnectionId, link: Link, out: &mut impl Out) {
         if let Some(older) = self.gateways.watch_of(&link.hello) {
-            self.drop_connection(older, reason::IO_ERROR, false, out);
+            self.drop_connection(older, DisconnectReason::IoError, false, out);
         }
         let now_ns = self.now_ns;
         let Some(connection) = self.connection(id) else {
@@ -209,7 +210,7 @@ impl<S: StreamSource> OrderEntry<S> {
             let watch = self.gateways.watches[at];
             if !watch.has_ended && must_close(&self.gateways, &watch.hello) {
                 self.log_gateway(watch.id, "closing a gateway's connections", Some(why));
-                self.drop_connection(watch.id, reason::IO_ERROR, false, out);
+                self.drop_connection(watch.id, DisconnectReason::IoError, false, out);
             }
         }
         self.end_orphaned_links();
@@ -230,7 +231,7 @@ impl<S: StreamSource> OrderEntry<S> {
                 if let Some(link) = self.connections[slot].as_mut().filter(is_orphan) {
                     let id = link.id;
                     link.closing = Closing::Queued;
-                    self.disconnect(id, reason::IO_ERROR);
+                    self.disconnect(id, DisconnectReason::IoError);
                     self.orphans.push_back(id);
                 }
             }
@@ -299,7 +300,7 @@ impl<S: StreamSource> OrderEntry<S> {
         if is_sent {
             self.send_to_watch(id, &NodePacket::Status(status), out);
         } else {
-            self.drop_connection(id, reason::IO_ERROR, false, out);
+            self.drop_connection(id, DisconnectReason::IoError, false, out);
         }
     }
 
@@ -313,7 +314,7 @@ impl<S: StreamSource> OrderEntry<S> {
     /// A gateway that does not read its watch connection loses it.
     fn send_to_watch(&mut self, id: ConnectionId, packet: &NodePacket<'_>, out: &mut impl Out) {
         if !send(id, packet, out) {
-            self.drop_connection(id, reason::IO_ERROR, false, out);
+            self.drop_connection(id, DisconnectReason::IoError, false, out);
         }
     }
 }

@@ -7,10 +7,11 @@
 //! A key's orders do not depend on its connection, and its history continues at its next login.
 
 use crate::gateway::link::Role;
-use crate::{Connection, OrderEntry, Out, StreamSource, reason, slot_of};
+use crate::{Connection, OrderEntry, Out, StreamSource, slot_of};
 use lockstep_config::connections_with_keys_max;
 use lockstep_net::ConnectionId;
 use lockstep_record::ResumeRefusal;
+use lockstep_record::command::DisconnectReason;
 use lockstep_record::event::LoginRejectReason;
 use lockstep_runtime::event_log::LoginRefusal;
 use lockstep_wire::link::Refusal;
@@ -87,7 +88,7 @@ impl<S: StreamSource> OrderEntry<S> {
         let packet = pool.explain(&mut packet);
         let Some(link) = self.connection(id).and_then(|it| it.link.as_mut()) else {
             out.send_all(id, packet);
-            return self.drop_connection(id, reason::IO_ERROR, true, out);
+            return self.drop_connection(id, DisconnectReason::IoError, true, out);
         };
         // The log must not record a lost link, which the gateway could resume.
         link.role = Role::Departed;

@@ -129,6 +129,6 @@ fn keys_leave_room_at_a_gateway_that_has_fewer_connections_than_the_node() {
         harness.work();
     }
     harness.assert_refused(1, Refusal::Session(9), limit);
-    assert_ne!(harness.disconnect_reason(), reason::LINK_LOST, "the gateway must not resume it");
+    assert_ne!(harness.disconnect_reason(), DisconnectReason::LinkLost, "the gateway must not resume it");
     assert_eq!(harness.wait_record(), (Kind::LOGIN, SESSION.0, 0));
 }

@@ -124,10 +124,10 @@ impl Harness {
     }
 
     /// The reason of the Disconnect record that the next duty cycle writes.
-    pub(super) fn disconnect_reason(&mut self) -> u8 {
+    pub(super) fn disconnect_reason(&mut self) -> DisconnectReason {
         self.work();
         assert!(self.records.peek().is_some(), "no record");
-        self.read_record(|record| record.body::<Disconnect>().unwrap().reason)
+        self.read_record(|record| DisconnectReason::from_u8(record.body::<Disconnect>().unwrap().reason).unwrap())
     }
 
     /// Lets `tenths` of a second pass, in which the gateway sends heartbeats on `slots`.
@@ -186,7 +186,7 @@ fn a_direct_client_cannot_send_the_packets_of_a_gateway() {
     harness.log_in(0, 1, 1);
     let stale = encoded(|out| GatewayPacket::StaleRequest(b"Q").encode(out));
     harness.feed(0, &stale);
-    assert_eq!(harness.disconnect_reason(), reason::VIOLATION);
+    assert_eq!(harness.disconnect_reason(), DisconnectReason::Violation);
 }
 
 #[test]
@@ -241,7 +241,7 @@ fn a_link_that_ends_while_its_resume_is_committed_can_be_resumed_again() {
     harness.wait_record();
     harness.order_entry.handle_closed(id(0), true);
     harness.control(&resumed(0, 1));
-    assert_eq!(harness.disconnect_reason(), reason::LINK_LOST);
+    assert_eq!(harness.disconnect_reason(), DisconnectReason::LinkLost);
 }
 
 /// Regression: it was logged as the client's departure, so cancel-on-disconnect removed the orders of earlier
@@ -249,8 +249,8 @@ fn a_link_that_ends_while_its_resume_is_committed_can_be_resumed_again() {
 #[test]
 fn a_link_that_ends_while_its_login_is_committed_is_only_lost() {
     let mut harness = Harness::watched();
-    for (slot, expected) in [(0, reason::LINK_LOST), (1, reason::PEER_CLOSED)] {
-        if expected == reason::LINK_LOST {
+    for (slot, expected) in [(0, DisconnectReason::LinkLost), (1, DisconnectReason::PeerClosed)] {
+        if expected == DisconnectReason::LinkLost {
             harness.request(slot, &open());
         } else {
             harness.accept(slot);
@@ -279,12 +279,12 @@ fn only_a_reported_departure_ends_the_clients_connection() {
         harness.pass(30, &[0, WATCH]);
         assert!(harness.out.closed.is_empty());
         end(&mut harness);
-        assert_eq!(harness.disconnect_reason(), reason::LINK_LOST, "{case}");
+        assert_eq!(harness.disconnect_reason(), DisconnectReason::LinkLost, "{case}");
     }
     let mut harness = Harness::linked();
     let gone = GatewayPacket::ClientGone(Departure::TimedOut);
     harness.feed(0, &encoded(|out| gone.encode(out)));
-    assert_eq!(harness.disconnect_reason(), reason::TIMED_OUT);
+    assert_eq!(harness.disconnect_reason(), DisconnectReason::TimedOut);
 }
 
 #[test]
@@ -297,7 +297,7 @@ fn requests_that_waited_for_a_frozen_node_are_not_read() {
             harness.work();
         }
         harness.feed(0, QUERY);
-        assert_eq!(harness.disconnect_reason(), reason::LINK_LOST);
+        assert_eq!(harness.disconnect_reason(), DisconnectReason::LinkLost);
         assert_eq!(harness.next_record(), None);
     }
 }
@@ -319,7 +319,7 @@ fn the_links_of_a_lost_gateway_end_at_once_and_are_closed_in_slices() {
     harness.accept(0);
 
     harness.order_entry.handle_closed(id(WATCH), true);
-    assert_eq!(harness.disconnect_reason(), reason::LINK_LOST);
+    assert_eq!(harness.disconnect_reason(), DisconnectReason::LinkLost);
     assert_eq!(harness.out.closed.len(), CLOSES_MAX);
     assert!(!harness.out.closed.contains_key(&id(last).0));
     assert_eq!(harness.feed(last, QUERY), QUERY.len());
@@ -395,7 +395,7 @@ fn links_are_logged_as_lost_if_the_same_term_continues() {
         harness.work();
         harness.order_entry.set_term_tag(term, &mut harness.out);
         if term == 1 {
-            assert_eq!(harness.disconnect_reason(), reason::LINK_LOST);
+            assert_eq!(harness.disconnect_reason(), DisconnectReason::LinkLost);
         }
         harness.work();
         assert_eq!(harness.next_record(), None);
@@ -419,7 +419,7 @@ fn direct_clients_are_logged_as_dropped_if_the_same_term_continues() {
         assert_eq!(harness.next_record(), None);
         harness.order_entry.set_term_tag(term, &mut harness.out);
         if term == 1 {
-            assert_eq!(harness.disconnect_reason(), reason::SUPPRESSED);
+            assert_eq!(harness.disconnect_reason(), DisconnectReason::Suppressed);
         }
         harness.work();
         assert_eq!(harness.next_record(), None);

@@ -9,7 +9,7 @@ use crate::invariant::{Invariant, Violation};
 use lockstep_core::StateMachine;
 use lockstep_journal::BatchHeader;
 use lockstep_record::batch::BatchKind;
-use lockstep_record::command::{Disconnect, Login, OperatorDisconnect, Resume, SkipRecord};
+use lockstep_record::command::{Disconnect, DisconnectReason, Login, OperatorDisconnect, Resume, SkipRecord};
 use lockstep_record::event::{CancelReason, Control, Event, RejectReason};
 use lockstep_record::{ConnectionEpoch, GatewayLogin, Kind, PartTag, Record, Sequence};
 use std::collections::BTreeMap;
@@ -179,13 +179,13 @@ impl ConnectionModel {
             return;
         };
         let left = Entry::Left { requests: live.requests, is_logout: kind == Kind::LOGOUT };
-        match record.body::<Disconnect>().map(|body| body.reason) {
-            Some(Disconnect::LINK_LOST) => {
+        match record.body::<Disconnect>().map(|body| DisconnectReason::from_u8(body.reason)) {
+            Some(Some(DisconnectReason::LinkLost)) => {
                 live.grace = Some(self.now_ns..self.now_ns + live.login.grace_ns);
                 live.epoch = None;
             }
             // Its grace period begins with the next term.
-            Some(Disconnect::NODE_STOP) => live.epoch = None,
+            Some(Some(DisconnectReason::NodeStop)) => live.epoch = None,
             Some(_) => self.end(session, left),
             None if kind == Kind::LOGOUT => self.end(session, left),
             None if (16..64).contains(&kind.0) => {

@@ -7,7 +7,7 @@ use crate::common::{
 use crate::support::export::rows;
 use crate::support::itch_reader::{Reader, messages};
 use crate::support::trades::{break_trade, journal};
-use lockstep_record::command::{CommitDefinition, Disconnect};
+use lockstep_record::command::{CommitDefinition, DisconnectReason};
 use lockstep_record::{PartTag, ResumeRefusal};
 use tempfile::TempDir;
 
@@ -87,7 +87,7 @@ fn resumes_stale_requests_and_windows_are_exported_and_listed() {
         small_venue(),
         vec![
             gateway_login(1, 77, 1_000_000_000),
-            disconnected(1, 2, Disconnect::LINK_LOST),
+            disconnected(1, 2, DisconnectReason::LinkLost as u8),
             resume(1, 78, 1),
             resume(1, 77, 1),
             stale(order(1)),

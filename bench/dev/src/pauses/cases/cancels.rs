@@ -9,14 +9,11 @@ use crate::pauses::venue::{GRACE, Venue};
 use anyhow::Result;
 use lockstep_pipeline::sequencer::MASS_CANCELS_MAX;
 use lockstep_record::PartTag;
-use lockstep_record::command::{Disconnect, Logout, MassCancel};
+use lockstep_record::command::{Disconnect, DisconnectReason, Logout, MassCancel};
 use lockstep_record::ouch::{cross, tif};
 use lockstep_wire::ouch::outbound;
 use serde_json::json;
 use std::time::Duration;
-
-/// The reason of a disconnect that has no grace period.
-const PEER_CLOSED: u8 = 1;
 
 pub const CASES: &[Case] = &[
     case("operator's mass cancels that match nothing", &[], |venue| {
@@ -121,13 +118,15 @@ pub const CASES: &[Case] = &[
         venue.admin(r#"{"enable": {"venue": true}}"#)
     }),
     case("all sessions disconnect", &["disconnect"], |venue| {
-        cancel_all(venue, |venue| (1..=venue.size.sessions).try_for_each(|id| disconnect(venue, id, PEER_CLOSED)))
+        cancel_all(venue, |venue| {
+            (1..=venue.size.sessions).try_for_each(|id| disconnect(venue, id, DisconnectReason::PeerClosed))
+        })
     }),
     case("the grace periods of all sessions end", &[], |venue| {
         cancel_all(venue, |venue| {
             // Each session has a deadline of its own.
             for session in 1..=venue.size.sessions {
-                disconnect(venue, session, Disconnect::LINK_LOST)?;
+                disconnect(venue, session, DisconnectReason::LinkLost)?;
                 venue.settle()?;
             }
             venue.wait(GRACE)
@@ -194,8 +193,8 @@ fn trade_during_sweep(venue: &mut Venue, orders: u32) -> Result<()> {
     venue.expect_messages(outbound::Canceled::TYPE, size.deep + orders)
 }
 
-fn disconnect(venue: &mut Venue, session: u32, reason: u8) -> Result<()> {
-    venue.request(session, &Disconnect { connection: session.into(), reason, _reserved: [0; 7] }, &[])
+fn disconnect(venue: &mut Venue, session: u32, reason: DisconnectReason) -> Result<()> {
+    venue.request(session, &Disconnect { connection: session.into(), reason: reason as u8, _reserved: [0; 7] }, &[])
 }
 
 fn enter_day_orders(venue: &mut Venue) -> Result<()> {

@@ -6,7 +6,7 @@ use crate::state::cancels::sweep::OrderFilter;
 use crate::state::machine::StateMachine;
 use crate::state::sessions::gateway::GatewayConnection;
 use lockstep_record::command::{
-    ArchivedDisconnect, ArchivedLogin, ArchivedLogout, ArchivedOperatorDisconnect, Disconnect,
+    ArchivedDisconnect, ArchivedLogin, ArchivedLogout, ArchivedOperatorDisconnect, DisconnectReason,
 };
 use lockstep_record::event::{
     CancelReason, ConnectionEnd, Control, Event, EventSink, LoginRejectReason, Refusal, SystemEventCode,
@@ -151,21 +151,21 @@ impl StateMachine {
         };
         let session = self.sessions.get_mut(id);
         session.connected = false;
-        match (body.reason, session.through_gateway) {
+        match (DisconnectReason::from_u8(body.reason), session.through_gateway) {
             // The client is not at fault in these three cases, so no orders are cancelled yet.
-            (Disconnect::NODE_STOP, _) => self.await_reconnect(id, NEVER),
-            (Disconnect::LINK_LOST, Some(through)) => {
+            (Some(DisconnectReason::NodeStop), _) => self.await_reconnect(id, NEVER),
+            (Some(DisconnectReason::LinkLost), Some(through)) => {
                 let deadline = out.timestamp.0.saturating_add(through.login.grace_ns);
                 self.await_reconnect(id, Timestamp(deadline));
             }
-            (Disconnect::SUPPRESSED, _) => {
+            (Some(DisconnectReason::Suppressed), _) => {
                 let deadline = match self.risk.grace.period {
                     0 => NEVER,
                     period => Timestamp(out.timestamp.0.saturating_add(period)),
                 };
                 self.await_reconnect(id, deadline);
             }
-            (Disconnect::VIOLATION, _) => self.finish_connection(id, ResumeRefusal::Violation, out),
+            (Some(DisconnectReason::Violation), _) => self.finish_connection(id, ResumeRefusal::Violation, out),
             _ => self.finish_connection(id, ResumeRefusal::Disconnected, out),
         }
     }

@@ -3,6 +3,7 @@
 
 use super::*;
 use lockstep_record::codes::{collar_action, scope};
+use lockstep_record::command::DisconnectReason;
 use lockstep_record::ouch::{capacity, cross, display, flag, post_only, side, tif};
 use lockstep_wire::ouch::inbound;
 use lockstep_wire::ouch::{Appendage, AppendageBuffer, OptionTag};
@@ -325,7 +326,11 @@ impl Clients {
             15 => record(
                 &Disconnect {
                     connection,
-                    reason: script.pick(&[1, Disconnect::LINK_LOST, Disconnect::NODE_STOP]),
+                    reason: script.pick(&[
+                        DisconnectReason::PeerClosed,
+                        DisconnectReason::LinkLost,
+                        DisconnectReason::NodeStop,
+                    ]) as u8,
                     _reserved: [0; 7],
                 },
                 from,

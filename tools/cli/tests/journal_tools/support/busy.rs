@@ -8,8 +8,8 @@ use lockstep_bench::replay::builder::Records;
 use lockstep_harness::random::Random;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::{
-    CancelOrder, DayClose, DayOpen, DayRoll, DefineSession, Disconnect, EnterOrder, Login, ModifyOrder, ReplaceOrder,
-    Resume, SetInstrumentState, StartCancelOnly, StartTimeline,
+    CancelOrder, DayClose, DayOpen, DayRoll, DefineSession, Disconnect, DisconnectReason, EnterOrder, Login,
+    ModifyOrder, ReplaceOrder, Resume, SetInstrumentState, StartCancelOnly, StartTimeline,
 };
 use lockstep_record::event::EventSink;
 use lockstep_record::{Body, ConnectionEpoch, Gateway, GatewayLogin, PartTag, Policy, RecordWriter, SessionId, Source};
@@ -234,7 +234,8 @@ impl Busy {
         for session in 1..=SESSIONS {
             let cancel = CancelOrder { user_ref_num: self.old(session), quantity: 0 };
             self.put(self.source(session), &cancel, &[(PartTag::STALE, b"")]);
-            let lost = Disconnect { connection: session.into(), reason: Disconnect::LINK_LOST, _reserved: [0; 7] };
+            let lost =
+                Disconnect { connection: session.into(), reason: DisconnectReason::LinkLost as u8, _reserved: [0; 7] };
             self.put(self.source(session), &lost, &[]);
         }
         self.append(open_journal, sink);

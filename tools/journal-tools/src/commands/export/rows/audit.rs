@@ -7,7 +7,7 @@ use crate::print::fields::{address, kind_name, trimmed};
 use crate::print::readable::{is_market, unscaled};
 use crate::print::record_line::fields_text;
 use lockstep_core::StateMachine;
-use lockstep_record::command::{Disconnect, EnterOrder, Login, ReplaceOrder, Resume};
+use lockstep_record::command::{Disconnect, DisconnectReason, EnterOrder, Login, ReplaceOrder, Resume};
 use lockstep_record::event::{ConnectionEnd, Control, Delivery, LoginRejectReason, Refusal, Rejected, RejectingRule};
 use lockstep_record::{ClientOrderId, Kind, PartTag, Price, Quantity, Record, Scale};
 use lockstep_runtime::notation::Decimal;
@@ -79,15 +79,15 @@ impl AuditTrail {
             });
         }
         if let Some(gone) = record.body::<Disconnect>() {
-            let reason = match gone.reason {
-                1 => "peer closed",
-                2 => "timed out",
-                3 => "protocol violation",
-                4 => "I/O error",
-                5 => "node shutdown",
-                6 => "too slow",
-                Disconnect::LINK_LOST => "gateway link lost",
-                _ => "other",
+            let reason = match DisconnectReason::from_u8(gone.reason) {
+                Some(DisconnectReason::PeerClosed) => "peer closed",
+                Some(DisconnectReason::TimedOut) => "timed out",
+                Some(DisconnectReason::Violation) => "protocol violation",
+                Some(DisconnectReason::IoError) => "I/O error",
+                Some(DisconnectReason::NodeStop) => "node shutdown",
+                Some(DisconnectReason::TooSlow) => "too slow",
+                Some(DisconnectReason::LinkLost) => "gateway link lost",
+                Some(DisconnectReason::Suppressed) | None => "other",
             };
             let connection = gone.connection.to_native();
             login_row(out, location, definitions, "disconnected", source, connection, reason);

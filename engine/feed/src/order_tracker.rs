@@ -193,12 +193,12 @@ impl OrderTracker {
                 order.open = order.open.saturating_sub(c.decrement);
             }),
             Event::Modified(m) => self.change(key(m.user_ref), |order| {
-                order.side = m.side;
+                order.side = m.side as u8;
                 order.open = m.quantity;
             }),
             Event::PriorityUpdate(p) => self.change(key(p.user_ref), |order| {
                 order.price = p.price;
-                order.display = p.display;
+                order.display = p.display as u8;
                 order.reference = p.order_reference;
             }),
             Event::Restated(r) => self.change(key(r.user_ref), |order| {
@@ -222,13 +222,13 @@ impl OrderTracker {
             instrument,
             symbol: terms.symbol,
             scale: self.scales.of(instrument).unwrap_or_default(),
-            side: terms.side,
+            side: terms.side as u8,
             price: terms.price,
             open: if dead { Quantity::ZERO } else { terms.quantity },
             executed: Quantity::ZERO,
-            time_in_force: terms.time_in_force,
-            display: terms.display,
-            capacity: terms.capacity,
+            time_in_force: terms.time_in_force as u8,
+            display: terms.display as u8,
+            capacity: terms.capacity as u8,
             firm: firm.unwrap_or([b' '; 4]),
             client_order_id: terms.client_order_id,
             long_client_order_id: ClientOrderId::of_parts(terms.options),

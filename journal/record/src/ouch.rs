@@ -1,48 +1,123 @@
 //! Names for the letters of OUCH 5.0 and its venue extensions.
 //!
-//! They are constants and not enums, because a record has the byte that the client sent, valid or not.
-#![expect(missing_docs, reason = "each module documents a field, and each constant has the name of one of its values")]
+//! The constants are for raw bytes: a record has the byte that the client sent, valid or not. The enums are for the
+//! fields of an order that has passed validation.
+#![expect(missing_docs, reason = "each module or enum documents a field, and its items name the values")]
+
+use crate::letter_enum;
+
+letter_enum! {
+    /// The side of an accepted order, with the type of a sell.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum OrderSide {
+        Buy = b'B',
+        Sell = b'S',
+        SellShort = b'T',
+        SellShortExempt = b'E',
+    }
+}
+
+letter_enum! {
+    /// The time in force of an accepted order. `Gtd` also stands for good till time.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum TimeInForce {
+        Day = b'0',
+        Gtc = b'1',
+        Ioc = b'3',
+        Gtd = b'6',
+    }
+}
+
+letter_enum! {
+    /// How an accepted order appears in market data.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum OrderDisplay {
+        Visible = b'Y',
+        Attributable = b'A',
+        Hidden = b'N',
+    }
+}
+
+letter_enum! {
+    /// The capacity in which the firm has entered an accepted order.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum OrderCapacity {
+        Agency = b'A',
+        Principal = b'P',
+        Riskless = b'R',
+        Other = b'O',
+    }
+}
+
+letter_enum! {
+    /// Continuous trading, or the one auction that an accepted order is for. Volatility auctions are `Halt`.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum CrossType {
+        Continuous = b'N',
+        Opening = b'O',
+        Closing = b'C',
+        Halt = b'H',
+    }
+}
+
+letter_enum! {
+    /// InterMarket Sweep Eligibility of an accepted order. It has one value, because the venue rejects sweep orders.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum IntermarketSweep {
+        NotEligible = b'N',
+    }
+}
 
 /// An option of one letter that the client has left at its default.
 pub const BLANK: u8 = b' ';
 
 /// Side. ITCH has only `BUY` and `SELL`.
 pub mod side {
-    pub const BUY: u8 = b'B';
-    pub const SELL: u8 = b'S';
-    pub const SELL_SHORT: u8 = b'T';
-    pub const SELL_SHORT_EXEMPT: u8 = b'E';
+    use super::OrderSide;
+
+    pub const BUY: u8 = OrderSide::Buy as u8;
+    pub const SELL: u8 = OrderSide::Sell as u8;
+    pub const SELL_SHORT: u8 = OrderSide::SellShort as u8;
+    pub const SELL_SHORT_EXEMPT: u8 = OrderSide::SellShortExempt as u8;
 }
 
 /// Time In Force. `GTD` also stands for good till time.
 pub mod tif {
-    pub const DAY: u8 = b'0';
-    pub const GTC: u8 = b'1';
-    pub const IOC: u8 = b'3';
-    pub const GTD: u8 = b'6';
+    use super::TimeInForce;
+
+    pub const DAY: u8 = TimeInForce::Day as u8;
+    pub const GTC: u8 = TimeInForce::Gtc as u8;
+    pub const IOC: u8 = TimeInForce::Ioc as u8;
+    pub const GTD: u8 = TimeInForce::Gtd as u8;
 }
 
 /// Display.
 pub mod display {
-    pub const VISIBLE: u8 = b'Y';
-    pub const ATTRIBUTABLE: u8 = b'A';
-    pub const HIDDEN: u8 = b'N';
+    use super::OrderDisplay;
+
+    pub const VISIBLE: u8 = OrderDisplay::Visible as u8;
+    pub const ATTRIBUTABLE: u8 = OrderDisplay::Attributable as u8;
+    pub const HIDDEN: u8 = OrderDisplay::Hidden as u8;
 }
 
 /// Capacity.
 pub mod capacity {
-    pub const AGENCY: u8 = b'A';
-    pub const PRINCIPAL: u8 = b'P';
-    pub const RISKLESS: u8 = b'R';
-    pub const OTHER: u8 = b'O';
+    use super::OrderCapacity;
+
+    pub const AGENCY: u8 = OrderCapacity::Agency as u8;
+    pub const PRINCIPAL: u8 = OrderCapacity::Principal as u8;
+    pub const RISKLESS: u8 = OrderCapacity::Riskless as u8;
+    pub const OTHER: u8 = OrderCapacity::Other as u8;
 }
 
 /// Cross Type: continuous trading, or the one auction that an order is for. Volatility auctions are `HALT`.
 pub mod cross {
-    pub const CONTINUOUS: u8 = b'N';
-    pub const OPENING: u8 = b'O';
-    pub const CLOSING: u8 = b'C';
-    pub const HALT: u8 = b'H';
+    use super::CrossType;
+
+    pub const CONTINUOUS: u8 = CrossType::Continuous as u8;
+    pub const OPENING: u8 = CrossType::Opening as u8;
+    pub const CLOSING: u8 = CrossType::Closing as u8;
+    pub const HALT: u8 = CrossType::Halt as u8;
 }
 
 /// A field or option that is yes or no, such as InterMarket Sweep Eligibility or TradeNow. ITCH has the same letters.

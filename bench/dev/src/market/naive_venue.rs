@@ -8,7 +8,9 @@ use lockstep_record::event::{
     Accepted, CancelReason, Canceled, Delivery, Event, Executed, OrderState, OrderTerms, RejectReason, Rejected,
     UserRef,
 };
-use lockstep_record::ouch::{liquidity, side, tif};
+use lockstep_record::ouch::{
+    CrossType, IntermarketSweep, OrderCapacity, OrderDisplay, OrderSide, TimeInForce, liquidity, side, tif,
+};
 use lockstep_record::{
     InstrumentId, MatchNumber, OrderReference, Parts, Price, Quantity, SessionId, Side, StreamNumber,
 };
@@ -117,16 +119,16 @@ impl NaiveVenue {
             instrument: InstrumentId(1),
             terms: OrderTerms {
                 user_ref,
-                side: order.side,
+                side: OrderSide::from_u8(order.side).unwrap(),
                 quantity: Quantity(quantity),
                 symbol: order.symbol,
                 price: order.price,
-                time_in_force: order.time_in_force,
-                display: order.display,
+                time_in_force: TimeInForce::from_u8(order.time_in_force).unwrap(),
+                display: OrderDisplay::from_u8(order.display).unwrap(),
                 order_reference: OrderReference(self.orders),
-                capacity: order.capacity,
-                intermarket_sweep: order.intermarket_sweep,
-                cross_type: order.cross_type,
+                capacity: OrderCapacity::from_u8(order.capacity).unwrap(),
+                intermarket_sweep: IntermarketSweep::from_u8(order.intermarket_sweep).unwrap(),
+                cross_type: CrossType::from_u8(order.cross_type).unwrap(),
                 state: OrderState::Live,
                 client_order_id: order.client_order_id,
                 options: Parts::default(),

@@ -250,12 +250,12 @@ fn link(gateway: Gateway, session: SessionId, epoch: ConnectionEpoch) -> u64 {
 fn terms(instrument: u64, original: u64, terms: &OrderTerms<'_>) -> u64 {
     let [id, id_rest] = text(&terms.client_order_id);
     let letters = u64::from_le_bytes([
-        terms.side,
-        terms.time_in_force,
-        terms.display,
-        terms.capacity,
-        terms.intermarket_sweep,
-        terms.cross_type,
+        terms.side as u8,
+        terms.time_in_force as u8,
+        terms.display as u8,
+        terms.capacity as u8,
+        terms.intermarket_sweep as u8,
+        terms.cross_type as u8,
         terms.state as u8,
         0,
     ]);
@@ -299,11 +299,11 @@ fn rare_event(event: &Event<'_>) -> (u64, u64) {
         Event::CancelPending(u) => (9, fold([user_ref(*u), 0])),
         Event::CancelReject(u) => (10, fold([user_ref(*u), 0])),
         Event::PriorityUpdate(p) => {
-            let who = user_ref(p.user_ref) << 8 | u64::from(p.display);
+            let who = user_ref(p.user_ref) << 8 | u64::from(p.display as u8);
             (11, fold([who, p.price.0.cast_unsigned(), p.order_reference.0, 0]))
         }
         Event::Modified(m) => {
-            let who = user_ref(m.user_ref) << 8 | u64::from(m.side);
+            let who = user_ref(m.user_ref) << 8 | u64::from(m.side as u8);
             (12, fold([who, u64::from(m.quantity)]))
         }
         Event::Restated(r) => {

@@ -157,7 +157,7 @@ impl fmt::Display for Message {
                 write!(f, "rejected {} 0x{:02X}", user_ref(r.user_ref), r.reason as u16)
             }
             Message::Modified(m) => {
-                write!(f, "modified {} {} {}", user_ref(m.user_ref), m.side as char, m.quantity)
+                write!(f, "modified {} {} {}", user_ref(m.user_ref), m.side as u8 as char, m.quantity)
             }
             Message::Broken(b) => {
                 let who = user_ref(b.user_ref);
@@ -188,7 +188,7 @@ impl fmt::Display for Message {
             }
             Message::PriorityUpdate(p) => {
                 let who = user_ref(p.user_ref);
-                let shown = p.display as char;
+                let shown = p.display as u8 as char;
                 write!(f, "active {who} @{} {shown} ref {}", p.price, p.order_reference)
             }
             Message::MassCancelResponse(r) => {

@@ -40,8 +40,8 @@ impl Order {
             price: terms.price,
             leaves: if is_live { terms.quantity } else { Quantity::ZERO },
             executed: Quantity::ZERO,
-            side: terms.side,
-            time_in_force: terms.time_in_force,
+            side: terms.side as u8,
+            time_in_force: terms.time_in_force as u8,
             client_order_id: terms.client_order_id,
             long_client_order_id: ClientOrderId::of_parts(terms.options),
         }
@@ -72,7 +72,7 @@ impl Order {
             }
             Event::Canceled(it) => self.reduce(it.quantity),
             Event::SelfMatchCanceled(it) => self.reduce(it.decrement),
-            Event::Modified(it) => (self.side, self.leaves) = (it.side, it.quantity),
+            Event::Modified(it) => (self.side, self.leaves) = (it.side as u8, it.quantity),
             Event::PriorityUpdate(it) => (self.price, self.reference) = (it.price, it.order_reference),
             _ => {}
         }

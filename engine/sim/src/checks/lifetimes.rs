@@ -1,7 +1,7 @@
 //! Checks orders against their time in force across day rolls, from the events alone.
 
 use lockstep_record::event::{CancelReason, Control, Event, UserRef};
-use lockstep_record::ouch::tif;
+use lockstep_record::ouch::TimeInForce;
 use std::collections::BTreeMap;
 
 #[derive(Clone, Copy, Debug)]
@@ -39,7 +39,7 @@ impl Lifetimes {
             }
             _ => return,
         };
-        let entered = Entered { is_good_till_cancel: terms.time_in_force == tif::GTC, rolls: self.rolls };
+        let entered = Entered { is_good_till_cancel: terms.time_in_force == TimeInForce::Gtc, rolls: self.rolls };
         self.orders.insert((session, terms.user_ref.number), entered);
     }
 

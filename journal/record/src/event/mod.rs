@@ -16,7 +16,7 @@ pub use funds::{Balance, ExecutedWithFee, Payment, Posting, PostingKind, Settlem
 pub use refusal::Refusal;
 pub use reject::RejectReason;
 
-use crate::ouch::restated;
+use crate::ouch::{CrossType, IntermarketSweep, OrderCapacity, OrderDisplay, OrderSide, TimeInForce, restated};
 use crate::{
     FirmId, InstrumentId, Locate, MatchNumber, OrderReference, Parts, Price, Quantity, Record, Scale, Sequence,
     SessionId, Side, StreamNumber, letter_enum,
@@ -63,27 +63,26 @@ pub enum OrderState {
 pub struct OrderTerms<'a> {
     /// The order's id; in Replaced, that of the replacement.
     pub user_ref: UserRef,
-    /// The letter in OUCH: `B`, `S`, `T` or `E`.
-    pub side: u8,
+    /// Buy, or the type of the sell.
+    pub side: OrderSide,
     /// In the instrument's units, 1 to 2^31 - 1.
     pub quantity: Quantity,
     /// Padded right with spaces.
     pub symbol: [u8; 8],
     /// The limit price, or a market price ([`Price::is_market`]).
     pub price: Price,
-    /// `0` day, `1` GTC, `3` IOC, `6` GTT or GTD.
-    pub time_in_force: u8,
-    /// `Y` or `A` displayed, `N` hidden.
-    pub display: u8,
+    /// How long the order stays open.
+    pub time_in_force: TimeInForce,
+    /// Whether market data shows the order.
+    pub display: OrderDisplay,
     /// Assigned by the venue; a replacement gets a new one.
     pub order_reference: OrderReference,
-    /// `A` agency, `P` principal, `R` riskless principal, `O` other.
-    pub capacity: u8,
-    /// Always `N`: intermarket sweep orders are rejected.
-    pub intermarket_sweep: u8,
-    /// `N` continuous trading, or the one auction that the order is for: `O` opening, `C` closing,
-    /// `H` volatility.
-    pub cross_type: u8,
+    /// Echoed unchanged; it does not affect matching.
+    pub capacity: OrderCapacity,
+    /// Never eligible: intermarket sweep orders are rejected.
+    pub intermarket_sweep: IntermarketSweep,
+    /// Continuous trading, or the one auction that the order is for.
+    pub cross_type: CrossType,
     /// Whether further events about the order follow.
     pub state: OrderState,
     /// OUCH ClOrdID, echoed unchanged.
@@ -259,7 +258,7 @@ pub struct PriorityUpdate {
     /// The price from now on.
     pub price: Price,
     /// As in [`OrderTerms::display`].
-    pub display: u8,
+    pub display: OrderDisplay,
     /// The order's reference from now on.
     pub order_reference: OrderReference,
 }
@@ -269,8 +268,8 @@ pub struct PriorityUpdate {
 pub struct Modified {
     /// The modified order.
     pub user_ref: UserRef,
-    /// `B`, `S`, `T` or `E`.
-    pub side: u8,
+    /// The side from now on; only the type of a sell can change.
+    pub side: OrderSide,
     /// The open quantity after the change.
     pub quantity: Quantity,
 }

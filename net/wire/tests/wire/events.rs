@@ -2,6 +2,7 @@
 
 use crate::{RecordBuffer, concat, source};
 use lockstep_record::event::*;
+use lockstep_record::ouch::{CrossType, IntermarketSweep, OrderCapacity, OrderDisplay, OrderSide, TimeInForce};
 use lockstep_record::{
     Amount, Currency, InstrumentId, MatchNumber, OrderReference, PartTag, Parts, Policy, Price, Quantity, RecordWriter,
     SessionId, StreamNumber, command,
@@ -56,16 +57,16 @@ fn system_event() {
 fn terms(user_ref: UserRef, options: Parts<'_>) -> OrderTerms<'_> {
     OrderTerms {
         user_ref,
-        side: b'T',
+        side: OrderSide::SellShort,
         quantity: Quantity(100),
         symbol: *b"AMZN    ",
         price: Price(10_000),
-        time_in_force: b'3',
-        display: b'Y',
+        time_in_force: TimeInForce::Ioc,
+        display: OrderDisplay::Visible,
         order_reference: OrderReference(258),
-        capacity: b'P',
-        intermarket_sweep: b'N',
-        cross_type: b'N',
+        capacity: OrderCapacity::Principal,
+        intermarket_sweep: IntermarketSweep::NotEligible,
+        cross_type: CrossType::Continuous,
         state: OrderState::Dead,
         client_order_id: *b"CLIENT-ORDER-1",
         options,
@@ -204,13 +205,13 @@ fn priority_update_and_modified() {
         encoded(&Event::PriorityUpdate(&PriorityUpdate {
             user_ref,
             price: Price(10_000),
-            display: b'Y',
+            display: OrderDisplay::Visible,
             order_reference: OrderReference(258),
         }))
     });
     let fields: [&[u8]; 5] = [b"M", &TIME, &NUMBER, b"E", &[0, 0, 0, 50]];
     check(&fields, true, |user_ref| {
-        encoded(&Event::Modified(&Modified { user_ref, side: b'E', quantity: Quantity(50) }))
+        encoded(&Event::Modified(&Modified { user_ref, side: OrderSide::SellShortExempt, quantity: Quantity(50) }))
     });
 }
 
@@ -305,16 +306,16 @@ fn open_orders_and_their_marks() {
     assert_eq!(response[9..], *b"\0\0\0\x07\0\x03\x02\xD0E");
     let terms = OrderTerms {
         user_ref: next,
-        side: b'T',
+        side: OrderSide::SellShort,
         quantity: Quantity(5),
         symbol: *b"POWER   ",
         price: Price(-2),
-        time_in_force: b'1',
-        display: b'N',
+        time_in_force: TimeInForce::Gtc,
+        display: OrderDisplay::Hidden,
         order_reference: OrderReference(9),
-        capacity: b'P',
-        intermarket_sweep: b'N',
-        cross_type: b'C',
+        capacity: OrderCapacity::Principal,
+        intermarket_sweep: IntermarketSweep::NotEligible,
+        cross_type: CrossType::Closing,
         state: OrderState::Live,
         client_order_id: *b"client-order-1",
         options: Parts::NONE,

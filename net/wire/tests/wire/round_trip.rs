@@ -2,6 +2,7 @@
 
 use crate::RecordBuffer;
 use lockstep_record::event::{Accepted, Delivery, Event, OrderState, OrderTerms, UserRef};
+use lockstep_record::ouch::{CrossType, IntermarketSweep, OrderCapacity, OrderDisplay, OrderSide, TimeInForce};
 use lockstep_record::{InstrumentId, OrderReference, Quantity, Record, RecordHeader, SessionId, StreamNumber};
 use lockstep_wire::ouch::{
     APPENDAGE_LENGTH_MAX, Appendage, AppendageBuffer, COMMAND_RECORD_LENGTH_MAX, Encoding, INBOUND_LENGTH_MAX, Inbound,
@@ -121,16 +122,16 @@ fn check_echo(message: &Inbound<'_>) {
         instrument: InstrumentId(1),
         terms: OrderTerms {
             user_ref: UserRef { number: order.user_ref_num(), index },
-            side: order.side(),
+            side: OrderSide::Buy,
             quantity: Quantity(order.quantity()),
             symbol: order.symbol(),
             price: order.price(),
-            time_in_force: order.time_in_force(),
-            display: order.display(),
+            time_in_force: TimeInForce::Day,
+            display: OrderDisplay::Visible,
             order_reference: OrderReference(1),
-            capacity: order.capacity(),
-            intermarket_sweep: order.intermarket_sweep(),
-            cross_type: order.cross_type(),
+            capacity: OrderCapacity::Agency,
+            intermarket_sweep: IntermarketSweep::NotEligible,
+            cross_type: CrossType::Continuous,
             state: OrderState::Live,
             client_order_id: order.client_order_id(),
             options: buffer.record(length).parts(),

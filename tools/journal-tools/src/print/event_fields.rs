@@ -67,13 +67,13 @@ fn letter(byte: u8) -> Value {
 fn terms(fields: &mut Fields, terms: &OrderTerms<'_>) {
     fields.extend([
         ("order_reference", terms.order_reference.to_string().into()),
-        ("side", letter(terms.side)),
+        ("side", letter(terms.side as u8)),
         ("quantity", terms.quantity.0.into()),
         ("symbol", trimmed(&terms.symbol).into()),
         ("price", terms.price.0.into()),
-        ("time_in_force", letter(terms.time_in_force)),
-        ("display", letter(terms.display)),
-        ("capacity", letter(terms.capacity)),
+        ("time_in_force", letter(terms.time_in_force as u8)),
+        ("display", letter(terms.display as u8)),
+        ("capacity", letter(terms.capacity as u8)),
         ("state", letter(terms.state as u8)),
         ("client_order_id", trimmed(&terms.client_order_id).into()),
     ]);
@@ -159,11 +159,11 @@ pub fn event_fields(event: &Event<'_>) -> Fields {
         }
         Event::PriorityUpdate(e) => fields.extend([
             ("price", e.price.0.into()),
-            ("display", letter(e.display)),
+            ("display", letter(e.display as u8)),
             ("order_reference", e.order_reference.to_string().into()),
         ]),
         Event::Modified(e) => {
-            fields.extend([("side", letter(e.side)), ("quantity", e.quantity.0.into())]);
+            fields.extend([("side", letter(e.side as u8)), ("quantity", e.quantity.0.into())]);
         }
         Event::Restated(e) => fields.extend(
             [

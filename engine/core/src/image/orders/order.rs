@@ -13,7 +13,7 @@ use crate::state::orders::peg::{Peg, PegKind};
 use crate::state::sessions::session::owner_session;
 use crate::table::NONE;
 use alloc::vec::Vec;
-use lockstep_record::ouch::tif;
+use lockstep_record::ouch::{CrossType, OrderCapacity, OrderDisplay, OrderSide, TimeInForce};
 use lockstep_record::{Locate, Quantity, Timestamp};
 
 /// (order reference, slot) of all live orders.
@@ -175,15 +175,15 @@ fn walk_order(walk: &mut impl Walk, order: &mut Order, detail: &mut Detail, dead
     walk.u16(firm);
     walk.u16(group_id);
     walk.u8(kept);
-    walk.u8(side);
-    walk.u8(time_in_force);
-    walk.u8(display);
-    walk.u8(capacity);
-    walk.u8(cross_type);
+    *side = walk_letter(walk, *side as u8, OrderSide::from_u8).unwrap_or(*side);
+    *time_in_force = walk_letter(walk, *time_in_force as u8, TimeInForce::from_u8).unwrap_or(*time_in_force);
+    *display = walk_letter(walk, *display as u8, OrderDisplay::from_u8).unwrap_or(*display);
+    *capacity = walk_letter(walk, *capacity as u8, OrderCapacity::from_u8).unwrap_or(*capacity);
+    *cross_type = walk_letter(walk, *cross_type as u8, CrossType::from_u8).unwrap_or(*cross_type);
     let mut codes = options.codes();
     let mut expire_time = options.expire_time();
     walk.bytes(&mut codes);
-    if *time_in_force == tif::GTD {
+    if *time_in_force == TimeInForce::Gtd {
         walk.u64(&mut deadline.0);
         walk.u32(&mut expire_time);
     }
@@ -191,6 +191,18 @@ fn walk_order(walk: &mut impl Walk, order: &mut Order, detail: &mut Detail, dead
         Some(packed) => *options = packed,
         None => walk.refuse("an order has an invalid option"),
     }
+}
+
+/// Walks one of an order's letters, and returns its value. An unknown letter is refused: no release has accepted an
+/// order with one.
+#[inline(always)]
+fn walk_letter<T>(walk: &mut impl Walk, mut letter: u8, from_u8: impl Fn(u8) -> Option<T>) -> Option<T> {
+    walk.u8(&mut letter);
+    let value = from_u8(letter);
+    if value.is_none() {
+        walk.refuse("an order has an invalid side, time in force, display, capacity or cross type");
+    }
+    value
 }
 
 /// Walks an order's extension, whose presence a flag of the order indicates.

@@ -4,6 +4,7 @@ use super::*;
 use crate::state::cluster::suspension::Suspension;
 use crate::state::orders::order::PackedOptions;
 use crate::{DirectoryEntry, Rates};
+use lockstep_record::ouch::{CrossType, OrderCapacity, OrderDisplay, OrderSide, TimeInForce};
 use lockstep_record::{Currency, InstrumentName, Isin, Quantity, Scale};
 
 fn peg(machine: &mut StateMachine) -> &mut Peg {
@@ -28,7 +29,7 @@ fn extension(machine: &mut StateMachine) -> &mut Extension {
 fn with_deadline(machine: &mut StateMachine, deadline: u64, expire_time: u32) {
     let slot = first(machine);
     let order = detail(machine);
-    order.time_in_force = b'6';
+    order.time_in_force = TimeInForce::Gtd;
     order.options = PackedOptions::new(order.options.codes(), expire_time).unwrap();
     let deadlines = &mut machine.extensions.deadlines;
     deadlines.add(slot, Timestamp(deadline), &machine.details);
@@ -268,11 +269,11 @@ fn every_field_changes_the_hash() {
         |m| detail(m).firm += 1,
         |m| detail(m).group_id += 1,
         |m| detail(m).kept += 1,
-        |m| detail(m).side += 1,
-        |m| detail(m).time_in_force += 1,
-        |m| detail(m).display += 1,
-        |m| detail(m).capacity += 1,
-        |m| detail(m).cross_type += 1,
+        |m| detail(m).side = OrderSide::SellShortExempt,
+        |m| detail(m).time_in_force = TimeInForce::Gtc,
+        |m| detail(m).display = OrderDisplay::Attributable,
+        |m| detail(m).capacity = OrderCapacity::Other,
+        |m| detail(m).cross_type = CrossType::Halt,
         |m| detail(m).options = PackedOptions::new(*b"N N\0", 0).unwrap(),
         |m| detail(m).options = PackedOptions::new(*b"RYN\0", 0).unwrap(),
         |m| detail(m).options = PackedOptions::new(*b"R P\0", 0).unwrap(),

@@ -12,7 +12,7 @@ use crate::state::market::trading_state::TradingState;
 use crate::state::orders::order::Detail;
 use lockstep_record::codes::collar_action;
 use lockstep_record::event::{CancelReason, EventSink, RejectReason};
-use lockstep_record::ouch::cross;
+use lockstep_record::ouch::CrossType;
 use lockstep_record::{Locate, Side};
 
 impl StateMachine {
@@ -49,13 +49,13 @@ impl StateMachine {
         id: Locate,
         side: Side,
         limit: Option<Limit>,
-        cross_type: u8,
+        cross_type: CrossType,
     ) -> Result<(), RejectReason> {
         if self.lacks_reference_price(id) {
             return Err(RejectReason::NoReferencePrice);
         }
         // Collars do not reject auction-only orders.
-        let continuous_limit = if cross_type == cross::CONTINUOUS { limit } else { None };
+        let continuous_limit = if cross_type == CrossType::Continuous { limit } else { None };
         let is_rejected = match (self.instruments.get(id).state, continuous_limit) {
             (TradingState::Trading, Some(Limit::Tick(tick))) => {
                 self.instruments.phase(id).parameters.collar_action == collar_action::REJECT

@@ -278,7 +278,7 @@ impl StateMachine {
         let detail = self.details[slot as usize];
         let client_order_id = self.client_order_id_of(slot);
         let mut options = Options::NONE;
-        self.inherit_options(&mut options, slot, detail.time_in_force, detail.display);
+        self.inherit_options(&mut options, slot, detail.time_in_force as u8, detail.display as u8);
         if !client_order_id.is_none() {
             options.put(PartTag::LONG_CLIENT_ORDER_ID);
             options.long_client_order_id = client_order_id.as_bytes();

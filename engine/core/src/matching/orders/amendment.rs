@@ -132,12 +132,12 @@ impl StateMachine {
         OrderRequest {
             price: self.limit_of(slot),
             quantity: self.total_of(slot),
-            side: detail.side,
-            time_in_force: detail.time_in_force,
-            display: detail.display,
-            capacity: detail.capacity,
+            side: detail.side as u8,
+            time_in_force: detail.time_in_force as u8,
+            display: detail.display as u8,
+            capacity: detail.capacity as u8,
             intermarket_sweep: flag::NO,
-            cross_type: detail.cross_type,
+            cross_type: detail.cross_type as u8,
             replaces: true,
             inherited_deadline: None,
         }

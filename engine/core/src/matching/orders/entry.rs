@@ -4,7 +4,7 @@
 
 use crate::book::Limit;
 use crate::matching::reports::outbox::Outbox;
-use crate::matching::request::admission::{Admitted, OrderRequest};
+use crate::matching::request::admission::{Admitted, Letters, OrderRequest};
 use crate::matching::request::aggressor::Aggressor;
 use crate::matching::request::options::{ECHO_LENGTH_MAX, Options};
 use crate::matching::request::reject::cold;
@@ -16,7 +16,7 @@ use crate::state::sessions::session::{owner, owner_ref, owner_session};
 use lockstep_prefetch::prefetch;
 use lockstep_record::command::ArchivedEnterOrder;
 use lockstep_record::event::{Accepted, Event, EventSink, OrderState, OrderTerms, RejectReason};
-use lockstep_record::ouch::{customer, flag};
+use lockstep_record::ouch::{IntermarketSweep, customer};
 use lockstep_record::{FirmId, Locate, OrderReference, PartTag, Parts, Price, Quantity, SessionId, Side};
 
 impl StateMachine {
@@ -61,7 +61,7 @@ impl StateMachine {
         }
         let request = request_of(body);
         match self.check_entry(session, body.symbol, &request, options) {
-            Ok((instrument, firm, admitted)) => {
+            Ok((instrument, firm, admitted, letters)) => {
                 if self.features.has_order_rule
                     && let subject = self.rule_subject(firm, instrument, admitted.stop_side(), options)
                     && let Err(reject) = self.apply_order_rule(subject, &request_of(body), &mut out.digest)
@@ -69,7 +69,7 @@ impl StateMachine {
                     self.report_rejecting_rule(reject.slot, out.sink);
                     return self.reject_order(session, body, options, reject.reason, out);
                 }
-                let detail = Detail::new(&request, firm, body.client_order_id);
+                let detail = Detail::new(letters, firm, body.client_order_id);
                 self.accept(instrument, owner, number, &request, &admitted, detail, options, out);
             }
             Err(reason) => self.reject_order(session, body, options, reason, out),
@@ -112,7 +112,7 @@ impl StateMachine {
         };
         self.count_reject(session, firm, reason, |machine| {
             let checked = machine.check_entry(session, body.symbol, &request, options);
-            checked.is_ok_and(|(instrument, firm, admitted)| {
+            checked.is_ok_and(|(instrument, firm, admitted, _)| {
                 let subject = machine.rule_subject(firm, instrument, admitted.stop_side(), options);
                 machine.would_rules_accept(subject, &request)
             })
@@ -126,7 +126,7 @@ impl StateMachine {
         symbol: [u8; 8],
         request: &OrderRequest,
         options: &Options,
-    ) -> Result<(Locate, FirmId, Admitted), RejectReason> {
+    ) -> Result<(Locate, FirmId, Admitted, Letters), RejectReason> {
         if self.risk.is_restricted {
             return Err(self.risk.restriction);
         }
@@ -163,7 +163,7 @@ impl StateMachine {
         if self.has_other_scale(instrument, options) {
             return Err(cold(RejectReason::ScaleMismatch));
         }
-        let admitted = self.check_request(instrument, request, options)?;
+        let (admitted, letters) = self.check_request(instrument, request, options)?;
         self.check_limits((session, firm, instrument), request, &admitted, options, None)?;
         let book = self.instruments.book(instrument, admitted.book);
         let full = if admitted.stop || admitted.peg {
@@ -178,7 +178,7 @@ impl StateMachine {
         if full || self.would_take_reserved_room(instrument, &admitted, request.price, options) {
             return Err(cold(RejectReason::BookFull));
         }
-        Ok((instrument, firm, admitted))
+        Ok((instrument, firm, admitted, letters))
     }
 
     /// The firm that a request names: the session's own if the code is blank, or a permitted one. A broker may
@@ -307,16 +307,17 @@ pub(crate) fn echo_of<'a>(options: &Options, echo: &'a mut [u8; ECHO_LENGTH_MAX]
 
 impl Detail {
     #[inline(always)]
-    pub(crate) fn new(request: &OrderRequest, firm: FirmId, client_order_id: [u8; 14]) -> Self {
+    pub(crate) fn new(letters: Letters, firm: FirmId, client_order_id: [u8; 14]) -> Self {
+        let Letters { side, time_in_force, display, capacity, cross_type } = letters;
         Self {
             client_order_id,
             // Firm ids fit in 16 bits (`FIRMS_MAX`).
             firm: firm.0 as u16,
-            side: request.side,
-            time_in_force: request.time_in_force,
-            display: request.display,
-            capacity: request.capacity,
-            cross_type: request.cross_type,
+            side,
+            time_in_force,
+            display,
+            capacity,
+            cross_type,
             ..crate::state::orders::order::FREE_DETAIL
         }
     }
@@ -341,8 +342,7 @@ impl Detail {
             display: self.display,
             order_reference: OrderReference(self.reference),
             capacity: self.capacity,
-            // No other value is accepted.
-            intermarket_sweep: flag::NO,
+            intermarket_sweep: IntermarketSweep::NotEligible,
             cross_type: self.cross_type,
             state: OrderState::Live,
             client_order_id: self.client_order_id,

@@ -9,7 +9,7 @@ use crate::state::sessions::session::{owner, owner_ref};
 use crate::table::NONE;
 use lockstep_record::command::ArchivedModifyOrder;
 use lockstep_record::event::{CancelReason, Event, EventSink, Modified};
-use lockstep_record::ouch::side;
+use lockstep_record::ouch::OrderSide;
 use lockstep_record::{Quantity, SessionId};
 
 /// Tests with real processes build a wrong release by changing the last byte in a copy of a debug binary.
@@ -31,12 +31,10 @@ impl StateMachine {
             return;
         }
         let order = *self.pool.order(slot);
-        let side = self.details[slot as usize].side;
-        let changes_side = match (side, body.side) {
-            (side::SELL, side::SELL_SHORT_EXEMPT | side::SELL_SHORT) | (side::SELL_SHORT_EXEMPT, side::SELL_SHORT) => {
-                true
-            }
-            (now, wanted) if now == wanted => false,
+        let (side, changes_side) = match (self.details[slot as usize].side, OrderSide::from_u8(body.side)) {
+            (OrderSide::Sell, Some(wanted @ (OrderSide::SellShortExempt | OrderSide::SellShort)))
+            | (OrderSide::SellShortExempt, Some(wanted @ OrderSide::SellShort)) => (wanted, true),
+            (now, Some(wanted)) if now == wanted => (wanted, false),
             _ => {
                 self.counters.silent += 1;
                 return;
@@ -44,7 +42,7 @@ impl StateMachine {
         };
         if changes_side {
             // A pending cancel of the new sell type would select the order, although its cursor may have passed it.
-            let modified = Detail { side: body.side, ..self.details[slot as usize] };
+            let modified = Detail { side, ..self.details[slot as usize] };
             if let Some(reason) = self.pending_cancels.reason_for(session, order.instrument(), &modified) {
                 return self.cancel_live(slot, reason, out);
             }
@@ -66,10 +64,9 @@ impl StateMachine {
         let detail = &mut self.details[slot as usize];
         let order_counts = &mut self.sessions.order_counts;
         order_counts.leave(session, order.instrument(), detail);
-        detail.side = body.side;
+        detail.side = side;
         order_counts.enter(session, order.instrument(), detail);
-        let modified =
-            Modified { user_ref: owner_ref(owner, order.number), side: body.side, quantity: self.open_of(slot) };
+        let modified = Modified { user_ref: owner_ref(owner, order.number), side, quantity: self.open_of(slot) };
         out.deliver(&mut self.sessions, session, Event::Modified(&modified));
     }
 }

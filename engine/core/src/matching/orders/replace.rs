@@ -15,7 +15,7 @@ use crate::book::pool::Order;
 use crate::matching::features::order_rule::RuleReject;
 use crate::matching::orders::entry::echo_of;
 use crate::matching::reports::outbox::Outbox;
-use crate::matching::request::admission::{Admitted, OrderRequest};
+use crate::matching::request::admission::{Admitted, Letters, OrderRequest};
 use crate::matching::request::aggressor::Aggressor;
 use crate::matching::request::options::{ECHO_LENGTH_MAX, Options};
 use crate::matching::request::reject::cold;
@@ -74,7 +74,7 @@ impl StateMachine {
         {
             return self.replace_in_place(slot, body, open, &options, out);
         }
-        let Some(admitted) = self.check_replacement(&order, &request, &options) else {
+        let Some((admitted, letters)) = self.check_replacement(&order, &request, &options) else {
             self.cancel_live(slot, CancelReason::User, out);
             return;
         };
@@ -106,7 +106,7 @@ impl StateMachine {
             replacement: OrderReference(self.last.reference + 1),
         });
         self.remove_live(slot);
-        let detail = Detail::new(&request, original.firm(), body.client_order_id);
+        let detail = Detail::new(letters, original.firm(), body.client_order_id);
         let replacing = Replacing { original: order.number, executed: order.executed, instrument };
         self.enter_replacement(&replacing, owner, number, &request, &admitted, detail, &options, out);
     }
@@ -125,12 +125,12 @@ impl StateMachine {
         let request = OrderRequest {
             price: body.price.to_native(),
             quantity: Quantity(body.quantity.to_native()),
-            side: if options.has(PartTag::SIDE) { options.side } else { original.side },
+            side: if options.has(PartTag::SIDE) { options.side } else { original.side as u8 },
             time_in_force: body.time_in_force,
             display: body.display,
-            capacity: original.capacity,
+            capacity: original.capacity as u8,
             intermarket_sweep: body.intermarket_sweep,
-            cross_type: original.cross_type,
+            cross_type: original.cross_type as u8,
             replaces: true,
             inherited_deadline,
         };
@@ -143,12 +143,12 @@ impl StateMachine {
     fn reduced_open(&mut self, slot: u32, request: &OrderRequest, options: &Options) -> Option<Quantity> {
         let original = self.details[slot as usize];
         let mut present = Options::NONE;
-        self.inherit_options(&mut present, slot, original.time_in_force, original.display);
+        self.inherit_options(&mut present, slot, original.time_in_force as u8, original.display as u8);
         // An ExpireTime counts from the request, so the same number of seconds is a later deadline.
         let restarts_timer = options.expire_time != 0 && request.inherited_deadline.is_none();
-        let is_same = request.side == original.side
-            && request.time_in_force == original.time_in_force
-            && request.display == original.display
+        let is_same = request.side == original.side as u8
+            && request.time_in_force == original.time_in_force as u8
+            && request.display == original.display as u8
             && request.intermarket_sweep == flag::NO
             && request.price == self.limit_of(slot)
             && options.has_same_instructions(&present)
@@ -233,15 +233,20 @@ impl StateMachine {
 
     /// Checks the new values. `None` if they are invalid.
     #[inline(always)]
-    fn check_replacement(&self, order: &Order, request: &OrderRequest, options: &Options) -> Option<Admitted> {
+    fn check_replacement(
+        &self,
+        order: &Order,
+        request: &OrderRequest,
+        options: &Options,
+    ) -> Option<(Admitted, Letters)> {
         if options.faulty || options.unsupported(&self.features) || request.quantity <= order.executed {
             return None;
         }
-        let admitted = self.check_request(order.instrument(), request, options).ok()?;
+        let (admitted, letters) = self.check_request(order.instrument(), request, options).ok()?;
         // A sell may become another kind of sell, never a buy.
         let open = request.quantity - order.executed;
         let valid = admitted.side == order.side() && options.min_quantity <= open;
-        valid.then_some(admitted)
+        valid.then_some((admitted, letters))
     }
 
     /// Returns whether the new order needs a price level or an extension, none is free, and the

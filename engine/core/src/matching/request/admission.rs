@@ -17,14 +17,15 @@ use crate::state::market::trading_state::TradingState;
 use core::hint::select_unpredictable;
 use lockstep_record::event::RejectReason;
 use lockstep_record::ouch::{
-    BLANK, capacity, cross, customer, display, flag, post_only, price_type, self_trade, side, tif,
+    BLANK, CrossType, OrderCapacity, OrderDisplay, OrderSide, TimeInForce, cross, customer, display, flag, post_only,
+    price_type, self_trade, tif,
 };
 use lockstep_record::{Locate, PartTag, Price, Quantity, Side, Timestamp};
 
 /// Seconds in a day. ExpireTime must be lower.
 const SECONDS_PER_DAY: u32 = 86_400;
 
-/// The values that a new order and a replacement have in common.
+/// The values that a new order and a replacement have in common, before validation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OrderRequest {
     pub price: i64,
@@ -41,6 +42,17 @@ pub(crate) struct OrderRequest {
     /// The original order's deadline, for a replacement with time in force `6` that specifies no
     /// new one.
     pub inherited_deadline: Option<Timestamp>,
+}
+
+/// The letters of an [`OrderRequest`] that has passed the checks. They are not in [`Admitted`], which is copied on the
+/// order path, because only the order's `Detail` needs them.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Letters {
+    pub side: OrderSide,
+    pub time_in_force: TimeInForce,
+    pub display: OrderDisplay,
+    pub capacity: OrderCapacity,
+    pub cross_type: CrossType,
 }
 
 /// An order that has passed the checks.
@@ -103,12 +115,12 @@ impl StateMachine {
         id: Locate,
         request: &OrderRequest,
         options: &Options,
-    ) -> Result<Admitted, RejectReason> {
+    ) -> Result<(Admitted, Letters), RejectReason> {
         let instrument = self.instruments.get(id);
-        let buys = request.side == side::BUY;
-        if !(buys | matches!(request.side, side::SELL | side::SELL_SHORT | side::SELL_SHORT_EXEMPT)) {
+        let Some(order_side) = OrderSide::from_u8(request.side) else {
             return Err(RejectReason::InvalidSide);
-        }
+        };
+        let buys = order_side == OrderSide::Buy;
         // There is no branch on the side, because it would be unpredictable.
         let side = select_unpredictable(buys, Side::Buy, Side::Sell);
         if options.has(PartTag::CASH_ORDER_QUANTITY) {
@@ -120,42 +132,49 @@ impl StateMachine {
         if !in_range || (lot != Quantity(1) && !request.quantity.is_multiple_of(lot)) {
             return Err(RejectReason::InvalidQuantity);
         }
-        let immediate = request.time_in_force == tif::IOC;
+        let Some(time_in_force) = TimeInForce::from_u8(request.time_in_force) else {
+            return Err(cold(RejectReason::InvalidTimeInForce));
+        };
+        let immediate = time_in_force == TimeInForce::Ioc;
         if immediate && instrument.state.accumulates() {
             return Err(cold(RejectReason::IocNotAllowed));
         }
-        let deadline = self.deadline_of(request, options).ok_or_else(|| why_no_deadline(request.time_in_force))?;
-        if !matches!(request.capacity, capacity::AGENCY | capacity::PRINCIPAL | capacity::RISKLESS | capacity::OTHER) {
+        let Some(deadline) = self.deadline_of(time_in_force, request, options) else {
+            return Err(cold(RejectReason::InvalidExpiry));
+        };
+        let Some(capacity) = OrderCapacity::from_u8(request.capacity) else {
             return Err(cold(RejectReason::InvalidCapacity));
-        }
-        if request.cross_type != cross::CONTINUOUS && !may_cross(instrument.state, *request, options) {
-            return Err(RejectReason::InvalidCrossOrder);
-        }
-        if !matches!(request.display, display::VISIBLE | display::ATTRIBUTABLE | display::HIDDEN) {
+        };
+        let cross_type = if request.cross_type == cross::CONTINUOUS {
+            CrossType::Continuous
+        } else {
+            auction_cross_type(instrument.state, *request, options).ok_or(RejectReason::InvalidCrossOrder)?
+        };
+        let Some(display) = OrderDisplay::from_u8(request.display) else {
             return Err(RejectReason::InvalidDisplay);
-        }
+        };
         if request.intermarket_sweep != flag::NO || options.any() {
             self.check_options(instrument, *request, options)?;
         }
         let (limit, tick) = self.check_price(instrument, request, options)?;
         let stop = options.any() && self.check_stop(instrument, request, options)?;
-        let continuous = instrument.state == TradingState::Trading && request.cross_type == cross::CONTINUOUS;
+        let continuous = instrument.state == TradingState::Trading && cross_type == CrossType::Continuous;
         if instrument.collared {
             let plain = !stop && options.price_type == price_type::LIMIT;
-            self.check_collar(id, side, plain.then_some(limit), request.cross_type)?;
+            self.check_collar(id, side, plain.then_some(limit), cross_type)?;
         }
         let (rests_at, book) = if continuous {
             (tick.filter(|_| !immediate), BookKind::Continuous)
         } else {
             // A market order without a tick waits for the auction.
             let tick = tick.unwrap_or(market_tick(side));
-            (Some(tick), auction_book(instrument.state, request.cross_type, limit))
+            (Some(tick), auction_book(instrument.state, cross_type, limit))
         };
-        Ok(Admitted {
+        let admitted = Admitted {
             side,
             limit,
             rests_at,
-            hidden: request.display == display::HIDDEN,
+            hidden: display == OrderDisplay::Hidden,
             book,
             takes: continuous,
             post_only: options.post_only == post_only::YES,
@@ -164,7 +183,8 @@ impl StateMachine {
             random_reserves: options.random_reserves,
             stop,
             peg: options.price_type != price_type::LIMIT,
-        })
+        };
+        Ok((admitted, Letters { side: order_side, time_in_force, display, capacity, cross_type }))
     }
 
     /// Returns whether the client has stated another scale than the instrument's. Then none of its numbers means what
@@ -178,15 +198,14 @@ impl StateMachine {
     /// ExpireTime and the venue's ExpireDateTime. `None` if the options contradict the time in
     /// force.
     #[inline(always)]
-    fn deadline_of(&self, request: &OrderRequest, options: &Options) -> Option<Timestamp> {
-        match request.time_in_force {
-            tif::DAY | tif::GTC | tif::IOC if !options.any() => Some(Timestamp(0)),
-            tif::DAY | tif::GTC | tif::IOC => {
+    fn deadline_of(&self, time_in_force: TimeInForce, request: &OrderRequest, options: &Options) -> Option<Timestamp> {
+        match time_in_force {
+            TimeInForce::Day | TimeInForce::Gtc | TimeInForce::Ioc if !options.any() => Some(Timestamp(0)),
+            TimeInForce::Day | TimeInForce::Gtc | TimeInForce::Ioc => {
                 let none = options.expire_time == 0 && options.expire_date_time == 0;
                 none.then_some(Timestamp(0))
             }
-            tif::GTD => self.good_till(request, options),
-            _ => None,
+            TimeInForce::Gtd => self.good_till(request, options),
         }
     }
 
@@ -287,33 +306,25 @@ impl StateMachine {
     }
 }
 
-/// The reject reason of an order for which `deadline_of` has no result.
+/// The cross type of an order for one auction. `None` if the letter is unknown, or if the order's other values or the
+/// trading state rule it out.
 #[cold]
-#[inline(never)]
-fn why_no_deadline(time_in_force: u8) -> RejectReason {
-    match time_in_force {
-        tif::DAY | tif::GTC | tif::IOC | tif::GTD => RejectReason::InvalidExpiry,
-        _ => RejectReason::InvalidTimeInForce,
-    }
-}
-
-/// Returns whether the trading state accepts this cross type.
-#[cold]
-fn may_cross(state: TradingState, request: OrderRequest, options: &Options) -> bool {
+fn auction_cross_type(state: TradingState, request: OrderRequest, options: &Options) -> Option<CrossType> {
+    let cross_type = CrossType::from_u8(request.cross_type)?;
     let waits = options.stop_kind() != Some(StopKind::None);
     let plain = request.time_in_force == tif::DAY && !waits;
-    plain && (request.replaces || state.takes_cross_type(request.cross_type))
+    (plain && (request.replaces || state.takes_cross_type(cross_type))).then_some(cross_type)
 }
 
 /// The book for an order that cannot trade immediately.
 #[cold]
-fn auction_book(state: TradingState, cross_type: u8, limit: Limit) -> BookKind {
+fn auction_book(state: TradingState, cross_type: CrossType, limit: Limit) -> BookKind {
     match cross_type {
-        cross::CLOSING => BookKind::Close,
-        cross::OPENING | cross::HALT => BookKind::Call,
-        _ if limit != Limit::Market => BookKind::Continuous,
-        _ if state == TradingState::ClosingAuction => BookKind::Close,
-        _ => BookKind::Call,
+        CrossType::Closing => BookKind::Close,
+        CrossType::Opening | CrossType::Halt => BookKind::Call,
+        CrossType::Continuous if limit != Limit::Market => BookKind::Continuous,
+        CrossType::Continuous if state == TradingState::ClosingAuction => BookKind::Close,
+        CrossType::Continuous => BookKind::Call,
     }
 }
 

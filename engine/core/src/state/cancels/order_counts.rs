@@ -90,7 +90,7 @@ impl OrderCounts {
             return self.count_grouped(pair, order, more);
         }
         for hash in pair {
-            self.add(hash, order.side, more);
+            self.add(hash, order.side as u8, more);
         }
     }
 
@@ -98,7 +98,7 @@ impl OrderCounts {
     fn count_grouped(&mut self, pair: [u64; 2], order: &Detail, more: u32) {
         for group in [u32::from(order.group_id), ANY_GROUP] {
             for hash in pair {
-                self.add(hash.wrapping_add(of_group(group)), order.side, more);
+                self.add(hash.wrapping_add(of_group(group)), order.side as u8, more);
             }
         }
     }

@@ -24,7 +24,7 @@ impl OrderFilter {
     pub fn matches(&self, instrument: Locate, order: &Detail) -> bool {
         self.firm.is_none_or(|wanted| wanted == order.firm())
             && self.instrument.is_none_or(|wanted| wanted == instrument)
-            && self.side.is_none_or(|wanted| wanted == order.side)
+            && self.side.is_none_or(|wanted| wanted == order.side as u8)
             && self.group_id.is_none_or(|wanted| wanted == order.group_id)
     }
 }

@@ -2,7 +2,7 @@
 
 use TradingState::{Closed, ClosingAuction, Halted, OpeningAuction, PreOpen, Trading, VolatilityAuction};
 use lockstep_record::codes::trading_state;
-use lockstep_record::ouch::cross;
+use lockstep_record::ouch::{CrossType, cross};
 
 /// Trading state of an instrument. The value is the code in `SetInstrumentState`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -84,12 +84,11 @@ impl TradingState {
     }
 
     /// Returns whether this state accepts orders with an OUCH cross type, which trade only in one auction.
-    pub(crate) fn takes_cross_type(self, cross_type: u8) -> bool {
+    pub(crate) fn takes_cross_type(self, cross_type: CrossType) -> bool {
         match cross_type {
-            cross::CONTINUOUS | cross::CLOSING => true,
-            cross::OPENING => matches!(self, PreOpen | OpeningAuction),
-            cross::HALT => self == VolatilityAuction,
-            _ => false,
+            CrossType::Continuous | CrossType::Closing => true,
+            CrossType::Opening => matches!(self, PreOpen | OpeningAuction),
+            CrossType::Halt => self == VolatilityAuction,
         }
     }
 }

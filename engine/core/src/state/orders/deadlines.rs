@@ -138,6 +138,7 @@ impl Deadlines {
 mod tests {
     use super::*;
     use crate::state::orders::order::FREE_DETAIL;
+    use lockstep_record::ouch::TimeInForce;
     use proptest::prelude::*;
 
     proptest! {
@@ -148,7 +149,7 @@ mod tests {
         fn the_earliest_deadline_is_first(steps in proptest::collection::vec((1..40u64, any::<u16>()), 1..200)) {
             let mut deadlines = Deadlines::new();
             deadlines.grow(200, &mut || ());
-            let mut details = [Detail { time_in_force: b'6', ..FREE_DETAIL }; 200];
+            let mut details = [Detail { time_in_force: TimeInForce::Gtd, ..FREE_DETAIL }; 200];
             let mut sorted: Vec<(u64, u64, u32)> = Vec::new();
             for (reference, (deadline, pick)) in (1..).zip(steps) {
                 if pick % 3 == 0 && !sorted.is_empty() {

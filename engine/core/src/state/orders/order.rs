@@ -2,7 +2,9 @@
 
 use crate::table::NONE;
 use lockstep_record::FirmId;
-use lockstep_record::ouch::{BLANK, customer, flag, post_only, self_trade, tif};
+use lockstep_record::ouch::{
+    BLANK, CrossType, OrderCapacity, OrderDisplay, OrderSide, TimeInForce, customer, flag, post_only, self_trade,
+};
 
 /// The cold half of a live order. It has the same slot index as the hot half in the pool.
 #[derive(Clone, Copy, Debug)]
@@ -20,13 +22,11 @@ pub(crate) struct Detail {
     pub group_id: u16,
     /// Bit set (`KEPT_*`) of the inheritable options that the client specified.
     pub kept: u8,
-    /// OUCH side: `B`, `S`, `T` or `E`.
-    pub side: u8,
-    pub time_in_force: u8,
-    pub display: u8,
-    pub capacity: u8,
-    /// OUCH cross type: `N`, or the code of the order's auction.
-    pub cross_type: u8,
+    pub side: OrderSide,
+    pub time_in_force: TimeInForce,
+    pub display: OrderDisplay,
+    pub capacity: OrderCapacity,
+    pub cross_type: CrossType,
     pub options: PackedOptions,
     /// Index of its extension, or `NONE`.
     pub extension: u32,
@@ -34,6 +34,7 @@ pub(crate) struct Detail {
 
 const _: () = assert!(size_of::<Detail>() == 48);
 
+/// The content of an unused slot. Its letters have no meaning.
 pub(crate) const FREE_DETAIL: Detail = Detail {
     reference: 0,
     next: NONE,
@@ -42,11 +43,11 @@ pub(crate) const FREE_DETAIL: Detail = Detail {
     firm: 0,
     group_id: 0,
     kept: 0,
-    side: 0,
-    time_in_force: 0,
-    display: 0,
-    capacity: 0,
-    cross_type: 0,
+    side: OrderSide::Buy,
+    time_in_force: TimeInForce::Day,
+    display: OrderDisplay::Visible,
+    capacity: OrderCapacity::Agency,
+    cross_type: CrossType::Continuous,
     options: PackedOptions(0),
     extension: NONE,
 };
@@ -75,12 +76,12 @@ impl Detail {
     /// Returns whether the order is GTT or GTD. Then it has an entry in `Deadlines`.
     #[inline(always)]
     pub fn has_deadline(&self) -> bool {
-        self.time_in_force == tif::GTD
+        self.time_in_force == TimeInForce::Gtd
     }
 
     /// Returns whether the order is GTC or GTD, so that neither the close nor the roll of a day ends it.
     pub fn outlives_day(&self) -> bool {
-        self.time_in_force == tif::GTC || (self.has_deadline() && self.options.expire_time() == 0)
+        self.time_in_force == TimeInForce::Gtc || (self.has_deadline() && self.options.expire_time() == 0)
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::state::cancels::sweep::Sweep;
 use crate::state::machine::StateMachine;
 use lockstep_record::Timestamp;
-use lockstep_record::ouch::tif;
+use lockstep_record::ouch::TimeInForce;
 
 impl StateMachine {
     pub(super) fn check_expiry(&self) -> Result<(), &'static str> {
@@ -46,7 +46,10 @@ impl StateMachine {
     pub(super) fn check_time_in_force(&self, slot: u32) -> Result<(), &'static str> {
         let detail = &self.details[slot as usize];
         let is_timed = self.deadline_at(slot) != Timestamp(0);
-        if !matches!((detail.time_in_force, is_timed), (tif::DAY | tif::GTC, false) | (tif::GTD, true)) {
+        if !matches!(
+            (detail.time_in_force, is_timed),
+            (TimeInForce::Day | TimeInForce::Gtc, false) | (TimeInForce::Gtd, true)
+        ) {
             return Err("an order's time in force and expiry disagree");
         }
         let is_retired = self.instruments.get(self.pool.order(slot).instrument()).retired;

@@ -3,7 +3,7 @@
 use crate::error::InvariantError;
 use crate::state::machine::StateMachine;
 use crate::table::NONE;
-use lockstep_record::ouch::{display, side};
+use lockstep_record::ouch::{OrderDisplay, OrderSide};
 use lockstep_record::{Locate, Price, Side};
 
 impl StateMachine {
@@ -21,7 +21,7 @@ impl StateMachine {
             return Err("a pegged order has an invalid limit");
         }
         let extension = self.extensions.get(index);
-        if !extension.max_floor.is_zero() || extension.has_reserve_state() || detail.display != display::HIDDEN {
+        if !extension.max_floor.is_zero() || extension.has_reserve_state() || detail.display != OrderDisplay::Hidden {
             return Err("a pegged order is displayed or has a reserve");
         }
         Ok(())
@@ -55,7 +55,7 @@ impl StateMachine {
         if waiting.slot != slot
             || waiting.reference != detail.reference
             || waiting.side != order.side()
-            || (waiting.side == Side::Buy) != (detail.side == side::BUY)
+            || (waiting.side == Side::Buy) != (detail.side == OrderSide::Buy)
         {
             return Err(wrong("a waiting order and its trigger disagree"));
         }
@@ -65,7 +65,7 @@ impl StateMachine {
             return Err(wrong("a waiting order has an invalid price"));
         }
         let extension = self.extensions.get(index);
-        if (detail.display == display::HIDDEN) != order.is_hidden() {
+        if (detail.display == OrderDisplay::Hidden) != order.is_hidden() {
             return Err(wrong("a waiting order's display flags disagree"));
         }
         if extension.has_reserve_state() || !extension.has_valid_display() {

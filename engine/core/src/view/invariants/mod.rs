@@ -20,7 +20,7 @@ use crate::state::market::trading_state::TradingState;
 use crate::state::sessions::drop_copy::DropCopy;
 use crate::state::sessions::session::owner_session;
 use crate::table::NONE;
-use lockstep_record::ouch::{cross, display, side};
+use lockstep_record::ouch::{CrossType, OrderDisplay, OrderSide};
 use lockstep_record::{Locate, SessionId, Side, Timestamp};
 
 pub(crate) type Check = Result<(), InvariantError>;
@@ -222,16 +222,16 @@ impl StateMachine {
                     return Err("time priority is not by order reference");
                 }
                 last_reference = reference;
-                if (detail.side == side::BUY) != (side_of(lane) == Side::Buy) {
+                if (detail.side == OrderSide::Buy) != (side_of(lane) == Side::Buy) {
                     return Err("an order's side is not the book's");
                 }
-                if (detail.display == display::HIDDEN) != order.is_hidden() {
+                if (detail.display == OrderDisplay::Hidden) != order.is_hidden() {
                     return Err("an order's display is not its ladder's");
                 }
                 if extension.max_floor.is_zero() && extension.has_reserve_state() {
                     return Err("an order without a display size has a reserve");
                 }
-                let for_auction = detail.cross_type != cross::CONTINUOUS || at_market;
+                let for_auction = detail.cross_type != CrossType::Continuous || at_market;
                 if own == for_auction {
                     return Err("an auction-only order is in the wrong book");
                 }

@@ -3,6 +3,7 @@
 use super::risk::limits::NEVER;
 use super::*;
 use lockstep_record::Quantity;
+use lockstep_record::ouch::OrderSide;
 
 impl Oracle {
     pub(super) fn request(&mut self, session: u32, request: &Request, options: &Read) {
@@ -223,7 +224,8 @@ impl Oracle {
         order.terms.side = body.side;
         let user_ref = order.terms.user_ref;
         let quantity = order.open;
-        self.emit(session, Message::Modified(Modified { user_ref, side: body.side, quantity: Quantity(quantity) }));
+        let side = OrderSide::from_u8(body.side).unwrap();
+        self.emit(session, Message::Modified(Modified { user_ref, side, quantity: Quantity(quantity) }));
     }
 
     pub(super) fn cancel_at(&mut self, at: usize, reason: CancelReason) {

@@ -2,6 +2,7 @@
 
 use crate::oracle::*;
 use lockstep_record::Quantity;
+use lockstep_record::ouch::OrderDisplay;
 
 impl Oracle {
     /// Returns the first displayed or hidden order by price and time.
@@ -315,7 +316,7 @@ impl Oracle {
         let update = PriorityUpdate {
             user_ref: order.terms.user_ref,
             price: Price(price),
-            display: order.terms.display,
+            display: OrderDisplay::from_u8(order.terms.display).unwrap(),
             order_reference: OrderReference(order.terms.order_reference),
         };
         self.emit(order.session, Message::PriorityUpdate(update));

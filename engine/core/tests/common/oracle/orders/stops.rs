@@ -1,6 +1,7 @@
 //! The oracle's stop orders. It checks every stop after each trade.
 
 use crate::oracle::*;
+use lockstep_record::ouch::OrderDisplay;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stop {
@@ -283,7 +284,7 @@ impl Oracle {
         let update = PriorityUpdate {
             user_ref: order.terms.user_ref,
             price: Price(order.terms.price),
-            display: order.terms.display,
+            display: OrderDisplay::from_u8(order.terms.display).unwrap(),
             order_reference: OrderReference(order.terms.order_reference),
         };
         self.emit(order.session, Message::PriorityUpdate(update));

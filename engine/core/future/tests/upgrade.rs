@@ -177,7 +177,7 @@ fn current_build_refuses_activated_feature_by_name() {
     let batch = today.batch(BatchKind::Commands, activates.count);
     let refused = activates.with(|bytes| today.machine.apply(&batch, bytes, &mut NullSink));
     let refused = refused.unwrap_err();
-    assert!(matches!(refused, ApplyError::Feature { number: 28, .. }));
+    assert!(matches!(refused, ApplyError::Feature { number, .. } if number == feature().number));
     let since = batch.first_sequence.0 + 1;
     for part in ["orders_max", "release 99.1.0", &format!("record {since}")] {
         assert!(refused.to_string().contains(part), "{refused}");
@@ -199,13 +199,13 @@ fn current_build_refuses_activated_feature_by_name() {
     let Err(error) = load(&image(&later)) else {
         panic!("the current build loaded the future image");
     };
-    assert!(matches!(error, LoadError::Feature { number: 28, .. }));
+    assert!(matches!(error, LoadError::Feature { number, .. } if number == feature().number));
     for part in ["orders_max", "release 99.1.0", &format!("since record {since}")] {
         assert!(error.to_string().contains(part), "{error}");
     }
 
     // After a revert, the current build can continue from the future build's state.
-    let reverts = records(&[operator(RevertFeature { feature: 28, instrument: 0 })]);
+    let reverts = records(&[operator(RevertFeature { feature: feature().number, instrument: 0 })]);
     let batch = today_batch(&later, batch.timestamp.0 + 1, reverts.count);
     apply(&mut later, &batch, &reverts);
     let mut again = load(&image(&later)).unwrap();

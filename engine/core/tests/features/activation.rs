@@ -3,7 +3,7 @@
 use crate::common::*;
 use lockstep_core::image::LoadError;
 use lockstep_core::inspect::DryRunResult;
-use lockstep_core::{ApplyError, Capacity, Feature, Guard, Guarded, REGISTRY, StateMachine};
+use lockstep_core::{ApplyError, Capacity, Feature, Features, Guard, Guarded, REGISTRY, StateMachine};
 use lockstep_record::batch::BatchKind;
 use lockstep_record::event::*;
 use lockstep_record::*;
@@ -599,7 +599,38 @@ fn released_features_never_change() {
         )
     };
     let entries: Vec<_> = REGISTRY.iter().map(entry).collect();
-    assert_eq!(entries, released, "a released feature changed, or a new one is not listed");
+    if let Some(new) = entries.get(released.len()) {
+        panic!("add \"{new}\" to the list in engine/core/tests/features/activation.rs");
+    }
+    assert_eq!(entries, released, "a released feature changed");
+}
+
+#[test]
+fn every_feature_begins_with_the_default_of_its_entry() {
+    for feature @ Feature { name, default, .. } in &REGISTRY {
+        let value = Features::default().value(feature);
+        assert_eq!(value, *default, "correct the default of `{name}` in engine/core/src/state/features/values.rs");
+    }
+}
+
+#[test]
+fn every_feature_is_documented() {
+    for feature @ Feature { name, .. } in &REGISTRY {
+        let (path, page) = if Feature::corrections().any(|correction| correction == feature) {
+            ("docs/reference/corrections.md", include_str!("../../../../docs/reference/corrections.md"))
+        } else {
+            ("docs/reference/features.md", include_str!("../../../../docs/reference/features.md"))
+        };
+        assert!(page.contains(&format!("`{name}`")), "describe the feature `{name}` in {path}");
+    }
+}
+
+#[test]
+fn every_feature_that_is_named_as_a_correction_is_listed_as_one() {
+    for feature @ Feature { name, .. } in REGISTRY.iter().filter(|feature| feature.name.starts_with("corrections_")) {
+        let is_listed = Feature::corrections().any(|correction| correction == feature);
+        assert!(is_listed, "add `{name}` to `Feature::corrections` in engine/core/src/state/features/registry.rs");
+    }
 }
 
 /// A rollback to an earlier patch release is always possible (docs/reference/compatibility.md).

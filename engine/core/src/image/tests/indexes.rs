@@ -1,7 +1,7 @@
 //! The indexes of firms, sessions and positions.
 
 use super::*;
-use crate::state::features::registry::{Feature, QUANTITY_MAX, RULES};
+use crate::state::features::registry::{Feature, FeatureId};
 use crate::state::risk::rates::Rates;
 use lockstep_test_support::thread_scans;
 
@@ -94,14 +94,14 @@ fn an_outdated_index_violates_the_invariants() {
 fn a_feature_that_concerns_no_instrument_scans_none() {
     let mut machine = empty();
     let before = thread_scans();
-    machine.rehearse(Feature::get(RULES), InstrumentId(0), 1).unwrap();
-    apply_unchecked(&mut machine, 0, &RevertFeature { feature: RULES, instrument: 0 }, &[]);
+    machine.rehearse(Feature::get(FeatureId::Rules), InstrumentId(0), 1).unwrap();
+    apply_unchecked(&mut machine, 0, &RevertFeature { feature: FeatureId::Rules.number(), instrument: 0 }, &[]);
     assert!(!machine.features.rules && !machine.has_funds_drop_copy());
     assert_eq!(thread_scans(), before);
-    machine.rehearse(Feature::get(QUANTITY_MAX), InstrumentId(0), 7).unwrap();
+    machine.rehearse(Feature::get(FeatureId::QuantityMax), InstrumentId(0), 7).unwrap();
     assert!(thread_scans() > before && machine.features.fast_quantity_max == 7);
     for (own, lowest) in [(3, 3), (9, 7)] {
-        machine.rehearse(Feature::get(QUANTITY_MAX), InstrumentId(1), own).unwrap();
+        machine.rehearse(Feature::get(FeatureId::QuantityMax), InstrumentId(1), own).unwrap();
         assert_eq!(machine.features.fast_quantity_max, lowest);
     }
 }

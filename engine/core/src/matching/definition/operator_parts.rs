@@ -1,6 +1,6 @@
 //! The extension parts that an operator's record may carry.
 
-use crate::state::features::registry::{CORRECTIONS_0_3, CORRECTIONS_0_4, FUNDS, Feature, INSTRUMENT_LIMITS};
+use crate::state::features::registry::{Feature, FeatureId};
 use crate::state::machine::StateMachine;
 use crate::state::market::collar::AuctionParameters;
 use lockstep_record::PartTag;
@@ -18,17 +18,17 @@ impl Feature {
     pub fn of_part(tag: PartTag) -> Option<&'static Self> {
         match tag {
             PartTag::PRICE_MAX | PartTag::POSITION_MAX | PartTag::ORDER_NOTIONAL_MIN => {
-                Some(Self::get(INSTRUMENT_LIMITS))
+                Some(Self::get(FeatureId::InstrumentLimits))
             }
-            PartTag::FUNDING => Some(Self::get(FUNDS)),
+            PartTag::FUNDING => Some(Self::get(FeatureId::Funds)),
             PartTag::QUOTE_FEE_MAX | PartTag::CLOCK_CHANGE | PartTag::TRANSFER_SERIES | PartTag::TRANSFER_PAYEE => {
-                Some(Self::get(CORRECTIONS_0_3))
+                Some(Self::get(FeatureId::Corrections0_3))
             }
             PartTag::ASSETS_MAX
             | PartTag::INITIAL_REFERENCE_PRICE
             | PartTag::REFERENCE_NOTIONAL_MIN
-            | PartTag::REFERENCE_DRIFT_MAX => Some(Self::get(CORRECTIONS_0_4)),
-            PartTag::BROKER => Some(Self::get(CORRECTIONS_0_4)),
+            | PartTag::REFERENCE_DRIFT_MAX => Some(Self::get(FeatureId::Corrections0_4)),
+            PartTag::BROKER => Some(Self::get(FeatureId::Corrections0_4)),
             _ => None,
         }
     }

@@ -7,7 +7,7 @@ use crate::matching::definition::pending_units::names_of;
 use crate::matching::definition::staging::Pending;
 use crate::matching::reports::outbox::Outbox;
 use crate::state::definition::directory::{DirectoryEntry, FeatureLimits};
-use crate::state::features::registry::{Feature, PRICE_MAX, QUANTITY_MAX};
+use crate::state::features::registry::{Feature, FeatureId};
 use crate::state::machine::StateMachine;
 use crate::state::risk::conversion::Units;
 use crate::state::risk::rates::Rates;
@@ -20,9 +20,9 @@ impl FeatureLimits {
     /// No limit, except that of `feature` at this value.
     pub(crate) fn only(feature: &Feature, value: u64) -> Self {
         let mut limits = Self::NONE;
-        match feature.number {
-            PRICE_MAX => limits.price = value,
-            QUANTITY_MAX => limits.quantity = value,
+        match feature.id {
+            FeatureId::PriceMax => limits.price = value,
+            FeatureId::QuantityMax => limits.quantity = value,
             _ => {}
         }
         limits
@@ -127,7 +127,10 @@ impl StateMachine {
 
     /// The values of the features `price_max` and `quantity_max` for an instrument, which need not be defined.
     pub fn feature_limits(&self, id: InstrumentId) -> FeatureLimits {
-        FeatureLimits { price: self.value_for(PRICE_MAX, id), quantity: self.value_for(QUANTITY_MAX, id) }
+        FeatureLimits {
+            price: self.value_for(FeatureId::PriceMax.number(), id),
+            quantity: self.value_for(FeatureId::QuantityMax.number(), id),
+        }
     }
 
     /// The highest price of a new order, in the instrument's units.

@@ -19,7 +19,7 @@ use crate::book::take::MatchAction;
 use crate::matching::execution::execute::self_trade_action;
 use crate::matching::request::admission::Admitted;
 use crate::matching::request::aggressor::{Aggressor, Outcome};
-use crate::state::features::registry::SCAN_LIMIT;
+use crate::state::features::registry::FeatureId;
 use crate::state::machine::StateMachine;
 use crate::state::orders::extension::{Draw, Extension};
 use crate::state::orders::order::Detail;
@@ -192,13 +192,13 @@ impl StateMachine {
     /// totals do not show it.
     fn orders_reach_minimum(&self, order: &Aggressor, detail: &Detail, visits: &mut u32) -> bool {
         let counts_orders = order.self_trade != 0 || self.extensions.first_reserve(order.instrument) != NONE;
-        let scan_limit = self.value_at(SCAN_LIMIT, order.instrument) as u32;
+        let scan_limit = self.value_at(FeatureId::ScanLimit, order.instrument) as u32;
         counts_orders && self.scan_reaches_minimum(order, detail, scan_limit, Purpose::Quantity, visits)
     }
 
     fn levels_reach_minimum(&self, order: &Aggressor, visits: &mut u32) -> bool {
         let mut found = 0;
-        let scan_limit = self.value_at(SCAN_LIMIT, order.instrument) as usize;
+        let scan_limit = self.value_at(FeatureId::ScanLimit, order.instrument) as usize;
         for next in Liquidity::new(self, order).iter(self).take(scan_limit) {
             *visits += 1;
             found += match next {

@@ -8,7 +8,7 @@
 
 use crate::matching::reports::outbox::Outbox;
 use crate::state::cancels::sweep::{OrderFilter, Sweep};
-use crate::state::features::registry::{Feature, PROFESSIONAL_CUSTOMERS};
+use crate::state::features::registry::{Feature, FeatureId};
 use crate::state::machine::StateMachine;
 use crate::table::NONE;
 use lockstep_record::SessionId;
@@ -18,7 +18,7 @@ use lockstep_record::ouch::customer;
 impl Feature {
     /// Returns whether some orders can exist only while this feature is active.
     pub fn has_feature_only_orders(&self) -> bool {
-        self.number == PROFESSIONAL_CUSTOMERS
+        self.id == FeatureId::ProfessionalCustomers
     }
 }
 

@@ -12,7 +12,7 @@
 use crate::matching::reports::outbox::Outbox;
 use crate::state::features::active::{PreviousValue, Since};
 use crate::state::features::order_rule::{RULE_BUDGET, RULES_MAX};
-use crate::state::features::registry::{Feature, NAMED_RULES, ORDER_RULE, RULES, RULES_2};
+use crate::state::features::registry::{Feature, FeatureId};
 use crate::state::features::stored_rule::{RuleStatus, StoredRule};
 use crate::state::features::values::RULE_SLOTS;
 use crate::state::machine::StateMachine;
@@ -184,10 +184,10 @@ impl StateMachine {
             return self.swap_rule(slot, out);
         }
         // A revert removes every trace of the feature, so that a release without it can load the image.
-        match feature.number {
-            RULES if !self.features.rules => self.delete_rules(out),
-            RULES_2 if !self.features.rules_2 => self.order_rules.remove(|stored| needs(stored, feature)),
-            NAMED_RULES if !self.features.named_rules => {
+        match feature.id {
+            FeatureId::Rules if !self.features.rules => self.delete_rules(out),
+            FeatureId::Rules2 if !self.features.rules_2 => self.order_rules.remove(|stored| needs(stored, feature)),
+            FeatureId::NamedRules if !self.features.named_rules => {
                 self.order_rules.remove(|stored| needs(stored, feature));
                 self.drop_unconfirmed_fields();
                 self.erase_refusals(&[
@@ -231,11 +231,11 @@ impl StateMachine {
     fn delete_rules<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
         self.order_rules.remove(|_| true);
         // Numbers restart at 1, so an approved change could otherwise put another source in force.
-        let feature = Feature::get(ORDER_RULE);
+        let feature = Feature::get(FeatureId::OrderRule);
         if self.active.get(feature).planned.is_some() {
             self.drop_plan(feature, Some(Refusal::FeatureNeeds), out);
         }
-        self.drop_pending(ORDER_RULE, 0);
+        self.drop_pending(FeatureId::OrderRule.number(), 0);
         self.erase_refusals(&[Refusal::RuleInvalid, Refusal::RuleNumber, Refusal::RuleUnknown, Refusal::RuleUpgrade]);
     }
 
@@ -249,15 +249,15 @@ impl StateMachine {
 impl Feature {
     /// Whether stored rules can need this feature. Its revert deletes them.
     pub fn admits_rules(&self) -> bool {
-        matches!(self.number, RULES | RULES_2 | NAMED_RULES)
+        matches!(self.id, FeatureId::Rules | FeatureId::Rules2 | FeatureId::NamedRules)
     }
 
     /// The feature that admits a version of the rule language. The first version needs only `rules`.
     pub fn of_language(version: Version) -> Option<&'static Self> {
         match version {
             Version::One => None,
-            Version::Two => Some(Self::get(RULES_2)),
-            Version::Three => Some(Self::get(NAMED_RULES)),
+            Version::Two => Some(Self::get(FeatureId::Rules2)),
+            Version::Three => Some(Self::get(FeatureId::NamedRules)),
         }
     }
 }

@@ -10,9 +10,7 @@ use crate::state::features::active::{
     AT_DAY_OPEN, Active, FeatureState, OVERRIDES_MAX, Override, Planned, PreviousValue, Since,
 };
 use crate::state::features::guard::Guards;
-use crate::state::features::registry::{
-    CORRECTIONS_0_3, CORRECTIONS_0_4, CORRECTIONS_0_5, FUNDS, Feature, INSTRUMENT_LIMITS, PARTITION, REGISTRY,
-};
+use crate::state::features::registry::{Feature, FeatureId, REGISTRY};
 use crate::state::machine::StateMachine;
 use crate::state::orders::initial_quantity::PREPARATION;
 use lockstep_record::command::{ArchivedActivateFeature, ArchivedFinaliseFeature};
@@ -73,7 +71,7 @@ impl StateMachine {
         if value == feature.default {
             return Err(Refusal::FeatureDefault);
         }
-        if feature.number == PARTITION {
+        if feature.id == FeatureId::Partition {
             return self.check_partition(at);
         }
         if let Some(slot) = feature.rule_slot() {
@@ -132,14 +130,14 @@ impl StateMachine {
     /// The value of a feature for an instrument: its override, or else the venue's value. It does a
     /// search, so it is not for the fast path.
     pub fn value_for(&self, number: u32, instrument: InstrumentId) -> u64 {
-        let feature = Feature::get(number);
+        let feature = Feature::at(number);
         let own = self.active.own(feature, instrument);
         own.map_or_else(|| self.features.value(feature), |own| own.value)
     }
 
     /// [`Self::value_for`] the instrument at a locate.
-    pub(crate) fn value_at(&self, number: u32, locate: Locate) -> u64 {
-        self.value_for(number, self.instruments.id(locate))
+    pub(crate) fn value_at(&self, id: FeatureId, locate: Locate) -> u64 {
+        self.value_for(id.number(), self.instruments.id(locate))
     }
 
     /// Activates a feature or changes its value. Fails if this binary lacks the feature, because
@@ -334,7 +332,7 @@ impl StateMachine {
         };
         let Some(at) = at else {
             self.change_feature(feature, value, guards, changed(value), out);
-            if feature.number == CORRECTIONS_0_4 {
+            if feature.id == FeatureId::Corrections0_4 {
                 self.enforce_bands(out);
             }
             return Ok(());
@@ -380,7 +378,7 @@ impl StateMachine {
                 let planned = None;
                 self.active.set(feature, FeatureState { active, planned });
                 self.change_feature(feature, value, guards, changed(value), out);
-                if feature.number == CORRECTIONS_0_4 && !with_the_day {
+                if feature.id == FeatureId::Corrections0_4 && !with_the_day {
                     self.enforce_bands(out);
                 }
             }
@@ -461,7 +459,7 @@ impl StateMachine {
             earlier,
             is_latest: why == FeatureChange::Activated,
         });
-        let active = if feature.number == PARTITION { Some(self.enter_partition(since)) } else { active };
+        let active = if feature.id == FeatureId::Partition { Some(self.enter_partition(since)) } else { active };
         let planned = None;
         self.set_feature_state(feature, FeatureState { active, planned });
         if feature.limits_orders() {
@@ -492,10 +490,10 @@ impl StateMachine {
     ) {
         let is_off = after == 0;
         let has_changed = after != before;
-        match feature.number {
-            FUNDS if is_off => self.remove_funds_state(),
-            INSTRUMENT_LIMITS if is_off => self.delete_instrument_limits(out),
-            CORRECTIONS_0_3 => {
+        match feature.id {
+            FeatureId::Funds if is_off => self.remove_funds_state(),
+            FeatureId::InstrumentLimits if is_off => self.delete_instrument_limits(out),
+            FeatureId::Corrections0_3 => {
                 if is_off {
                     self.remove_corrections_state();
                 }
@@ -503,7 +501,7 @@ impl StateMachine {
                     self.follow_collar_features(out);
                 }
             }
-            CORRECTIONS_0_4 => {
+            FeatureId::Corrections0_4 => {
                 if has_changed {
                     self.follow_band_feature(out);
                 }
@@ -516,9 +514,9 @@ impl StateMachine {
                     self.keep_previous_closes();
                 }
             }
-            CORRECTIONS_0_5 if is_off => self.remove_corrections_0_5_state(),
+            FeatureId::Corrections0_5 if is_off => self.remove_corrections_0_5_state(),
             // The running sums become part of the state. Until now a load has calculated them, so nodes may differ.
-            CORRECTIONS_0_5 if has_changed => self.risk.ledger.recount(&mut || out.sink.progress()),
+            FeatureId::Corrections0_5 if has_changed => self.risk.ledger.recount(&mut || out.sink.progress()),
             _ => {}
         }
     }

@@ -9,7 +9,7 @@ use crate::matching::request::aggressor::Aggressor;
 use crate::state::definition::directory::FeatureLimits;
 use crate::state::features::active::PreviousValue;
 use crate::state::features::guard::{Exceeded, Guarded, Guards};
-use crate::state::features::registry::{DISPLAYS_MAX, Feature, PRICE_MAX, QUANTITY_MAX, REGISTRY};
+use crate::state::features::registry::{Feature, FeatureId, REGISTRY};
 use crate::state::machine::StateMachine;
 use crate::state::sessions::session::owner_session;
 use lockstep_record::event::{EventSink, FeatureChange, Refusal, RejectReason};
@@ -18,10 +18,10 @@ use lockstep_record::{FirmId, Locate, SessionId};
 impl Feature {
     /// Returns whether a change between these values can cause such events. If not, a guard on them never counts one.
     pub fn can_cause(&self, what: Guarded, before: u64, after: u64) -> bool {
-        match (what, self.number) {
-            (Guarded::Rejects, QUANTITY_MAX | PRICE_MAX | DISPLAYS_MAX) => after < before,
+        match (what, self.id) {
+            (Guarded::Rejects, FeatureId::QuantityMax | FeatureId::PriceMax | FeatureId::DisplaysMax) => after < before,
             (Guarded::Rejects, _) if self.rule_slot().is_some() => after != 0,
-            (_, QUANTITY_MAX | PRICE_MAX) => after > before,
+            (_, FeatureId::QuantityMax | FeatureId::PriceMax) => after > before,
             _ => false,
         }
     }
@@ -62,7 +62,7 @@ impl StateMachine {
         let is_caused = |machine: &mut Self, feature: &Feature, previous: u64| {
             let limits = FeatureLimits::only(feature, previous);
             let entry = machine.directory.get(order.instrument);
-            let is_above = if feature.number == PRICE_MAX {
+            let is_above = if feature.id == FeatureId::PriceMax {
                 price > limits.price_max(entry.data.scale)
             } else {
                 quantity > limits.quantity_max(entry).into()

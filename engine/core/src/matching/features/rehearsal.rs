@@ -4,7 +4,7 @@
 
 use crate::matching::reports::outbox::Outbox;
 use crate::state::features::guard::Guards;
-use crate::state::features::registry::{Feature, RULES};
+use crate::state::features::registry::{Feature, FeatureId};
 use crate::state::features::stored_rule::StoredRule;
 use crate::state::machine::StateMachine;
 use alloc::string::String;
@@ -61,7 +61,9 @@ impl StateMachine {
     /// its `number`.
     pub fn rehearse_rule(&mut self, source: &[u8], number: u32) -> Result<&StoredRule, RuleRefusal> {
         let rule = self.check_rule(source).map_err(RuleRefusal::Invalid)?;
-        for feature in [Some(Feature::get(RULES)), Feature::of_language(rule.version())].into_iter().flatten() {
+        for feature in
+            [Some(Feature::get(FeatureId::Rules)), Feature::of_language(rule.version())].into_iter().flatten()
+        {
             if self.features.value(feature) == 0 {
                 self.rehearse(feature, InstrumentId(0), 1).map_err(RuleRefusal::Refused)?;
             }

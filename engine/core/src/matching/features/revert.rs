@@ -9,9 +9,7 @@ use crate::state::definition::firm::FirmDefaults;
 use crate::state::definition::reserved::Reserved;
 use crate::state::features::active::{FeatureState, Override, PreviousValue};
 use crate::state::features::guard::Guards;
-use crate::state::features::registry::{
-    CORRECTIONS_0_3, CORRECTIONS_0_4, CORRECTIONS_0_5, FUNDS, Feature, NAMED_RULES, RULES_2,
-};
+use crate::state::features::registry::{Feature, FeatureId};
 use crate::state::machine::StateMachine;
 use crate::state::market::band::ReferenceParameters;
 use crate::state::market::day::ClockChange;
@@ -156,13 +154,13 @@ impl StateMachine {
         if self.active.is_needed(feature, at) {
             return Err(Refusal::FeatureNeeded);
         }
-        match feature.number {
-            RULES_2 | NAMED_RULES if self.uses_language_of(feature) => Err(Refusal::FeatureNeeded),
-            FUNDS if self.risk.ledger.is_used() => Err(Refusal::FundsInUse),
-            CORRECTIONS_0_3 => self.check_corrections_0_3_unused(),
-            CORRECTIONS_0_4 => self.check_corrections_0_4_unused(),
-            CORRECTIONS_0_5 if self.is_stopped_by_ledger() => Err(Refusal::LedgerMismatch),
-            CORRECTIONS_0_5 if self.risk.ledger.transfers.has_booking() => Err(Refusal::BookingsInUse),
+        match feature.id {
+            FeatureId::Rules2 | FeatureId::NamedRules if self.uses_language_of(feature) => Err(Refusal::FeatureNeeded),
+            FeatureId::Funds if self.risk.ledger.is_used() => Err(Refusal::FundsInUse),
+            FeatureId::Corrections0_3 => self.check_corrections_0_3_unused(),
+            FeatureId::Corrections0_4 => self.check_corrections_0_4_unused(),
+            FeatureId::Corrections0_5 if self.is_stopped_by_ledger() => Err(Refusal::LedgerMismatch),
+            FeatureId::Corrections0_5 if self.risk.ledger.transfers.has_booking() => Err(Refusal::BookingsInUse),
             _ => Ok(()),
         }
     }

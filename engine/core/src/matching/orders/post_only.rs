@@ -4,7 +4,7 @@
 use crate::book::take::Limit;
 use crate::matching::reports::outbox::Outbox;
 use crate::matching::request::aggressor::{Aggressor, Outcome};
-use crate::state::features::registry::{POST_ONLY_REPRICE, REPRICE_TICKS_MAX};
+use crate::state::features::registry::FeatureId;
 use crate::state::machine::StateMachine;
 use crate::state::orders::order::Detail;
 use crate::state::sessions::session::{owner_ref, owner_session};
@@ -20,7 +20,7 @@ impl StateMachine {
         detail: &Detail,
         out: &mut Outbox<'_, S>,
     ) {
-        let reprices = self.value_at(POST_ONLY_REPRICE, order.instrument) == 1;
+        let reprices = self.value_at(FeatureId::PostOnlyReprice, order.instrument) == 1;
         let tick = if reprices { self.nearest_passive_tick(order) } else { None };
         self.rest_repriced(order, tick, Outcome::untraded(order), CancelReason::PostOnlyContra, detail, out);
     }
@@ -100,6 +100,6 @@ impl StateMachine {
         let Limit::Tick(wanted) = limit else {
             return None;
         };
-        (u64::from(wanted.abs_diff(tick)) <= self.value_at(REPRICE_TICKS_MAX, id)).then_some(tick)
+        (u64::from(wanted.abs_diff(tick)) <= self.value_at(FeatureId::RepriceTicksMax, id)).then_some(tick)
     }
 }

@@ -3,8 +3,7 @@
 //! A reduced order keeps its time priority. Without a limit a client could enter a large order,
 //! reduce it to a quantity of 1, and keep its queue position.
 
-use crate::state::features::active::FeatureState;
-use crate::state::features::registry::{Feature, REDUCED_PERCENT_MIN};
+use crate::state::features::registry::{Feature, FeatureId};
 use crate::state::features::values::QUANTITY_CEILING;
 use crate::state::machine::StateMachine;
 use crate::state::orders::initial_quantity::InitialQuantities;
@@ -55,8 +54,7 @@ impl StateMachine {
 
     /// Begins or ends the migration after the feature was planned, activated or reverted.
     pub(crate) fn follow_migration(&mut self) {
-        let feature = Feature::of_number(REDUCED_PERCENT_MIN);
-        let state = feature.map_or(FeatureState::default(), |feature| *self.active.get(feature));
+        let state = *self.active.get(Feature::get(FeatureId::ReducedPercentMin));
         let first = &mut self.extensions.first;
         if first.is_kept == state.active.is_some() {
             // Only the plan may have changed.

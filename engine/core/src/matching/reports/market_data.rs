@@ -5,7 +5,7 @@
 
 use crate::book::uncross::Equilibrium;
 use crate::matching::reports::outbox::Outbox;
-use crate::state::features::registry::{Feature, PRICE_MAX, QUANTITY_MAX};
+use crate::state::features::registry::{Feature, FeatureId};
 use crate::state::machine::StateMachine;
 use crate::state::market::trading_state::TradingState;
 use lockstep_record::event::{BookEvent, EventSink};
@@ -88,7 +88,7 @@ impl StateMachine {
         instrument: InstrumentId,
         out: &mut Outbox<'_, S>,
     ) {
-        if matches!(feature.number, PRICE_MAX | QUANTITY_MAX) {
+        if matches!(feature.id, FeatureId::PriceMax | FeatureId::QuantityMax) {
             self.publish_each(out, |id, out| {
                 if instrument.0 == 0 || instrument == self.instruments.id(id) {
                     self.publish_listing(id, out);

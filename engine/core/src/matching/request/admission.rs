@@ -9,7 +9,7 @@ use crate::book::pool::lane;
 use crate::matching::request::options::{Options, StopKind};
 use crate::matching::request::reject::cold;
 use crate::state::definition::instrument::Instrument;
-use crate::state::features::registry::DISPLAYS_MAX;
+use crate::state::features::registry::FeatureId;
 use crate::state::features::values::Features;
 use crate::state::machine::StateMachine;
 use crate::state::market::book_kind::BookKind;
@@ -238,7 +238,7 @@ impl StateMachine {
         let plain = request.time_in_force == tif::IOC || request.display == display::HIDDEN || market || auction;
         let random = options.random_reserves;
         // The largest total quantity that `displays_max` refreshes of the smallest size can cover.
-        let shown = u64::from(floor.saturating_sub(random)) * self.value_at(DISPLAYS_MAX, id);
+        let shown = u64::from(floor.saturating_sub(random)) * self.value_at(FeatureId::DisplaysMax, id);
         let bad = plain || !floor.is_multiple_of(lot) || shown < u64::from(request.quantity);
         let odd = !random.is_zero() && (random >= floor || !random.is_multiple_of(lot));
         if (!floor.is_zero() && bad) || odd {

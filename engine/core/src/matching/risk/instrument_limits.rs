@@ -12,7 +12,7 @@ use crate::matching::definition::staging::Pending;
 use crate::matching::reports::outbox::Outbox;
 use crate::matching::risk::limits::{IncomingOrder, OrderPrices};
 use crate::state::definition::directory::{DirectoryEntry, FeatureLimits};
-use crate::state::features::registry::{Feature, PRICE_MAX, QUANTITY_MAX};
+use crate::state::features::registry::{Feature, FeatureId};
 use crate::state::machine::StateMachine;
 use crate::state::market::book_kind::BookKind;
 use crate::state::price::Grid;
@@ -156,9 +156,9 @@ impl StateMachine {
     pub fn override_max(&self, feature: &Feature, instrument: InstrumentId) -> u64 {
         let data = self.reference_data(instrument).filter(|_| self.features.instrument_limits);
         let ceilings = data.map_or(FeatureLimits::NONE, |data| FeatureLimits::ceilings(data.scale));
-        match feature.number {
-            PRICE_MAX => feature.highest.max(ceilings.price),
-            QUANTITY_MAX => feature.highest.max(ceilings.quantity),
+        match feature.id {
+            FeatureId::PriceMax => feature.highest.max(ceilings.price),
+            FeatureId::QuantityMax => feature.highest.max(ceilings.quantity),
             _ => feature.highest,
         }
     }

@@ -165,7 +165,7 @@ pub struct RaftNode {
     config: Config,
     raft: Raft<Store>,
     /// Role and term at the last call.
-    known: (StateRole, u64),
+    known: (StateRole, Term),
     membership: Membership,
     /// Index of the batch that set this membership; 0 if it is unchanged since start-up.
     membership_at: u64,
@@ -222,7 +222,7 @@ impl RaftNode {
         let raft = elections::new_raft(&config, hard_state, log);
         let incarnation = seed.max(1);
         let mut raft_node = Self {
-            known: (raft.state, raft.term),
+            known: (raft.state, Term(raft.term)),
             start_term: Some(Term(raft.term)),
             raft,
             config,
@@ -393,10 +393,10 @@ impl RaftNode {
     }
 
     /// Stores a vote in advance.
-    fn store_vote_early(&mut self, term: u64, node: NodeId) {
-        let state = HardState { term: Term(term), vote: Some(node) };
+    fn store_vote_early(&mut self, term: Term, node: NodeId) {
+        let state = HardState { term, vote: Some(node) };
         let until_ns = self.now_ns + self.current_timeout_ns().max(self.timeout_ns(node));
-        self.early_vote = (term > self.raft.term).then_some(EarlyVote { state, until_ns });
+        self.early_vote = (term > self.term()).then_some(EarlyVote { state, until_ns });
     }
 
     pub fn handle_hard_state_stored(&mut self, state: HardState) {

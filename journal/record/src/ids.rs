@@ -34,7 +34,15 @@ newtype! {
     Sequence(u64);
     /// Number of a batch in the log, from 1 (the Raft index); never reset.
     LogIndex(u64);
-    /// A Raft term.
+    /// A Raft term. 0 precedes the first election, and also means none.
+    ///
+    /// A term is a bare `u64` only at the boundary, where it is converted:
+    ///
+    /// - in a stored or sent layout: headers, the messages between processes, JSON views and metrics;
+    /// - in an atomic, whose accessors convert it;
+    /// - in `lockstep-journal`, which does not depend on this crate;
+    /// - in the `raft` library, and in the log that `lockstep-raft` keeps for it;
+    /// - in the reference models and input generators of tests and benchmarks.
     Term(u64);
     /// Nanoseconds since the Unix epoch, UTC.
     Timestamp(u64);
@@ -57,6 +65,14 @@ newtype! {
     Quantity(u32);
     /// Number of a message on a session's outbound stream, from 1 each trading day.
     StreamNumber(u64);
+}
+
+impl Term {
+    /// The term that follows this one.
+    #[must_use]
+    pub const fn next(self) -> Self {
+        Self(self.0 + 1)
+    }
 }
 
 /// The top 8 bits of an order reference and of a match number are the partition of its cluster.

@@ -207,13 +207,13 @@ impl RaftNode {
     }
 
     fn follow(&mut self, from: NodeId, message: &Message) -> Result<Option<Batches>, Refused> {
-        let term = message.term.0;
+        let term = message.term;
         match message.body {
             Body::PreVote(request) | Body::Vote(request) => {
-                self.learn_commit(request.commit.0, request.commit_term.0);
+                self.learn_commit(request.commit.0, request.commit_term);
                 if self.takes_part_in_elections() {
                     self.skip_rolled_back_terms();
-                    self.refuse_repeated_vote(from, message.term);
+                    self.refuse_repeated_vote(from, term);
                     self.compare_candidate(&request);
                     self.step_request(from, message, &request);
                     self.store_vote_after_pre_vote(from, message);
@@ -236,24 +236,24 @@ impl RaftNode {
             Body::TimeoutNow => {
                 if self.may_lead() && self.counts() {
                     self.step(raft_message(from, term, MessageType::MsgTimeoutNow));
-                    if self.raft.term == term + 1 && self.raft.vote == self.raft.id {
+                    if self.term() == term.next() && self.raft.vote == self.raft.id {
                         self.transfer_term = self.term();
                     }
                 }
             }
             Body::Successor(node) => {
-                if term == self.raft.term && self.is_leader() {
+                if term == self.term() && self.is_leader() {
                     self.handle_vote_stored(from);
-                } else if term == self.raft.term && from.0 == self.raft.leader_id && self.counts() {
-                    self.store_vote_early(term + 1, node);
+                } else if term == self.term() && from.0 == self.raft.leader_id && self.counts() {
+                    self.store_vote_early(term.next(), node);
                     self.confirm_successor();
                 }
             }
             Body::AppendReply(_) | Body::Mismatch(_) | Body::HeartbeatReply(_) => {
-                if term > self.raft.term {
+                if term > self.term() {
                     // This kind of message changes nothing but the term.
                     self.step(raft_message(from, term, MessageType::MsgHeartbeatResponse));
-                } else if term == self.raft.term && self.is_leader() {
+                } else if term == self.term() && self.is_leader() {
                     return self.handle_reply(from, &message.body).map(|()| None);
                 }
             }
@@ -262,10 +262,10 @@ impl RaftNode {
     }
 
     /// Refuses a second leader in the same term.
-    fn check_leader(&self, from: NodeId, term: u64) -> Result<(), Refused> {
+    fn check_leader(&self, from: NodeId, term: Term) -> Result<(), Refused> {
         let other = self.raft.leader_id;
-        if term == self.raft.term && other != 0 && other != from.0 {
-            return Err(Refused::SecondLeader { term: Term(term), other: NodeId(other) });
+        if term == self.term() && other != 0 && other != from.0 {
+            return Err(Refused::SecondLeader { term, other: NodeId(other) });
         }
         Ok(())
     }
@@ -278,9 +278,9 @@ impl RaftNode {
 
     /// Commits the batch with this index and term, whatever the sender's term. Without this, a
     /// candidate could wait for the votes of nodes that are no longer voters.
-    pub(super) fn learn_commit(&mut self, index: u64, term: u64) {
+    pub(super) fn learn_commit(&mut self, index: u64, term: Term) {
         let is_newer = index > self.raft.raft_log.committed && !self.is_leader();
-        if !is_newer || self.log().term(index) != Some(term) {
+        if !is_newer || self.log().term(index) != Some(term.0) {
             return;
         }
         self.raft.raft_log.commit_to(index);
@@ -305,7 +305,7 @@ impl RaftNode {
             Body::Vote(_) => MessageType::MsgRequestVote,
             _ => MessageType::MsgRequestPreVote,
         };
-        let mut input = raft_message(from, message.term.0, kind);
+        let mut input = raft_message(from, message.term, kind);
         input.index = request.last_index.0;
         input.log_term = request.last_term.0;
         input.commit = request.commit.0;
@@ -335,11 +335,11 @@ impl RaftNode {
             response.get_msg_type() == MessageType::MsgRequestPreVoteResponse && !response.reject
         };
         if self.raft.msgs.last().is_some_and(is_granted) {
-            self.store_vote_early(message.term.0, from);
+            self.store_vote_early(message.term, from);
         }
     }
 
-    pub(super) fn step_reply(&mut self, from: NodeId, term: u64, kind: MessageType, reply: &VoteReply) {
+    pub(super) fn step_reply(&mut self, from: NodeId, term: Term, kind: MessageType, reply: &VoteReply) {
         let mut response = raft_message(from, term, kind);
         response.reject = !reply.granted;
         response.commit = reply.commit.0;
@@ -350,7 +350,7 @@ impl RaftNode {
     /// Begins or ends leadership after `raft` has changed the role or the term.
     pub(super) fn handle_role_change(&mut self) {
         let role = self.raft.state;
-        let term = self.raft.term;
+        let term = self.term();
         if (role, term) == self.known {
             return;
         }
@@ -364,7 +364,7 @@ impl RaftNode {
         }
         if role == StateRole::PreCandidate {
             self.quick_attempts = QUICK_ATTEMPTS;
-            self.store_vote_early(term + 1, self.config.node);
+            self.store_vote_early(term.next(), self.config.node);
         } else if previous_role == StateRole::PreCandidate && self.leader().is_some() {
             // With that vote on its disk, this node would restart in a later term, and depose the leader.
             self.early_vote = None;
@@ -447,8 +447,8 @@ impl RaftNode {
     }
 }
 
-pub(super) fn raft_message(from: NodeId, term: u64, kind: MessageType) -> RaftMessage {
-    let mut message = RaftMessage { from: from.0, term, ..RaftMessage::default() };
+pub(super) fn raft_message(from: NodeId, term: Term, kind: MessageType) -> RaftMessage {
+    let mut message = RaftMessage { from: from.0, term: term.0, ..RaftMessage::default() };
     message.set_msg_type(kind);
     message
 }

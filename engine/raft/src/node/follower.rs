@@ -20,7 +20,7 @@ pub(super) struct FollowerState {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct IncomingBatches {
     last: u64,
-    term: u64,
+    term: Term,
 }
 
 /// State of a node that may have lost acknowledged batches. It has recovered when it has stored the
@@ -65,10 +65,10 @@ impl RaftNode {
     pub(super) fn handle_append(
         &mut self,
         from: NodeId,
-        term: u64,
+        term: Term,
         append: &Append,
     ) -> Result<Option<Batches>, Refused> {
-        if term < self.raft.term {
+        if term < self.term() {
             self.reply_to(from);
             return Ok(None);
         }
@@ -97,11 +97,11 @@ impl RaftNode {
     /// Call it only if this log has the batch that precedes those of `append`.
     fn accept_append(&mut self, append: &Append) -> Result<Option<Batches>, Refused> {
         let last = append.last.0;
-        let term = append.batch_term.0;
+        let term = append.batch_term;
         // Batches that are older than the known terms were committed long ago.
         let oldest = self.log().first_to_send() - 1;
         let mut common_end = append.previous.0.max(oldest).min(last);
-        while common_end < last && self.log().term(common_end + 1).is_some_and(|t| t == term) {
+        while common_end < last && self.log().term(common_end + 1).is_some_and(|t| t == term.0) {
             common_end += 1;
         }
         let conflicts = common_end < last && common_end < self.log().last();
@@ -184,8 +184,8 @@ impl RaftNode {
         self.send_body(NodeId(self.raft.leader_id), Body::Mismatch(mismatch));
     }
 
-    pub(super) fn handle_heartbeat(&mut self, from: NodeId, term: u64, heartbeat: &Heartbeat) {
-        if term < self.raft.term {
+    pub(super) fn handle_heartbeat(&mut self, from: NodeId, term: Term, heartbeat: &Heartbeat) {
+        if term < self.term() {
             self.reply_to(from);
             return;
         }
@@ -215,7 +215,7 @@ impl RaftNode {
             RoleState::Follower(follower) => follower.incoming,
             RoleState::Leader(_) => None,
         };
-        let is_from_leader = incoming.is_some_and(|t| entry.index.0 <= t.last && entry.term.0 == t.term);
+        let is_from_leader = incoming.is_some_and(|t| entry.index.0 <= t.last && entry.term == t.term);
         if !is_from_leader {
             assert!(self.sequencer == Sequencer::Running, "a batch from neither the leader nor the sequencer");
             return;
@@ -274,7 +274,7 @@ impl RaftNode {
     }
 
     pub(super) fn send_body(&mut self, to: NodeId, body: Body) {
-        let term = Term(self.raft.term);
+        let term = self.term();
         self.send(to, Message { term, body });
     }
 }

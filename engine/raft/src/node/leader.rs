@@ -491,7 +491,7 @@ impl RaftNode {
         for at in 0..self.role.peers().len() {
             self.send_body(self.role.peers()[at].node, Body::Successor(successor.node));
         }
-        self.store_vote_early(self.raft.term + 1, successor.node);
+        self.store_vote_early(self.term().next(), successor.node);
     }
 
     /// Records that a voter has stored its vote for the successor. When a quorum has, the transfer

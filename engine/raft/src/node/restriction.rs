@@ -42,7 +42,7 @@ pub(super) struct Doubts {
     /// skipped terms.
     voters_until_ns: Option<u64>,
     /// The term that the disk had after the power loss.
-    stored_term: u64,
+    stored_term: Term,
     /// The candidate whose request is being handled lacks one of `commits`.
     is_candidate_behind: bool,
     /// See [`RaftNode::set_defers_to_learner`].
@@ -62,7 +62,7 @@ impl RaftNode {
     /// dropped writes without a trace, and only a unanimous election then finds the voter that still has them.
     pub fn await_voters(&mut self, until_ns: u64) {
         self.doubts.voters_until_ns = Some(until_ns);
-        self.doubts.stored_term = self.raft.term;
+        self.doubts.stored_term = self.term();
         // A sole voter needs no other vote. But after a disk rollback, only an absent standby may know its last term.
         if self.membership.voters.as_slice() == [self.config.node] && !self.membership.learners.is_empty() {
             self.end_wait();
@@ -105,7 +105,7 @@ impl RaftNode {
             return;
         }
         self.stop_awaiting_voters();
-        let unused = self.doubts.stored_term + ROLLED_BACK_TERMS_MAX;
+        let unused = self.doubts.stored_term.0 + ROLLED_BACK_TERMS_MAX;
         if self.raft.term < unused {
             self.skip_to_term(Term(unused + Random(self.incarnation).next() % ROLLED_BACK_TERMS_MAX));
         }
@@ -117,8 +117,8 @@ impl RaftNode {
     /// then lead that term twice. The refusal carries the new term to the candidate.
     pub(super) fn refuse_repeated_vote(&mut self, candidate: NodeId, term: Term) {
         let is_repeated = (term.0, candidate.0) == (self.raft.term, self.raft.vote);
-        if is_repeated && self.doubts_its_disk() && term.0 == self.doubts.stored_term {
-            self.skip_to_term(Term(term.0 + 1));
+        if is_repeated && self.doubts_its_disk() && term == self.doubts.stored_term {
+            self.skip_to_term(term.next());
         }
     }
 
@@ -272,12 +272,12 @@ impl RaftNode {
         &mut self,
         from: NodeId,
         restriction: Option<Restriction>,
-        term: u64,
+        term: Term,
         is_pre_vote: bool,
         reply: &VoteReply,
     ) {
         let role = self.raft.state;
-        self.learn_commit(reply.commit.0, reply.commit_term.0);
+        self.learn_commit(reply.commit.0, reply.commit_term);
         if self.raft.state != role {
             // A new membership has ended the campaign. The next one begins at the next tick.
             self.raft.election_elapsed = 2 * self.raft.election_timeout();
@@ -286,9 +286,9 @@ impl RaftNode {
             self.skip_rolled_back_terms();
         }
         let (kind, election_role, election_term) = if is_pre_vote {
-            (MessageType::MsgRequestPreVoteResponse, StateRole::PreCandidate, self.raft.term + 1)
+            (MessageType::MsgRequestPreVoteResponse, StateRole::PreCandidate, self.term().next())
         } else {
-            (MessageType::MsgRequestVoteResponse, StateRole::Candidate, self.raft.term)
+            (MessageType::MsgRequestVoteResponse, StateRole::Candidate, self.term())
         };
         if !reply.granted {
             self.step_reply(from, term, kind, reply);

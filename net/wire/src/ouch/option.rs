@@ -44,11 +44,11 @@ impl OptionSpec {
 }
 
 macro_rules! options {
-    ($( $tag:literal $constant:ident $name:literal $width:literal $encoding:ident $sender:ident; )*) => {
+    ($( $constant:ident = $tag:expr, $name:literal $width:literal $encoding:ident $sender:ident; )*) => {
         impl OptionTag {
             $(
                 #[doc = concat!(
-                    "Tag ", stringify!($tag), ", ", $name, ": ", stringify!($width), "-byte [`Encoding::",
+                    $name, ": ", stringify!($width), "-byte [`Encoding::",
                     stringify!($encoding), "`]. Sender: ", stringify!($sender), "."
                 )]
                 pub const $constant: Self = Self($tag);
@@ -58,7 +58,7 @@ macro_rules! options {
         /// The tag table: the options of OUCH 5.0, then the venue's own from 196 on.
         pub const OPTIONS: &[OptionSpec] = &[$(
             OptionSpec {
-                tag: OptionTag($tag),
+                tag: OptionTag::$constant,
                 name: $name,
                 width: $width,
                 encoding: Encoding::$encoding,
@@ -70,50 +70,57 @@ macro_rules! options {
     (@ Client) => { false };
 }
 
+/// An option that a client can send has the same number on the wire as its part has in a record.
+const fn number(tag: PartTag) -> u8 {
+    assert!(tag.0 <= u8::MAX as u16, "this part is no option");
+    tag.0 as u8
+}
+
+// Only the options that never reach a record state their numbers here.
 options! {
-    1 SECONDARY_ORDER_REFERENCE "SecondaryOrdRefNum" 8 Integer Venue;
-    2 FIRM "Firm" 4 Text Client;
-    3 MIN_QUANTITY "MinQty" 4 Integer Client;
-    4 CUSTOMER_TYPE "CustomerType" 1 Text Client;
-    5 MAX_FLOOR "MaxFloor" 4 Integer Client;
-    6 PRICE_TYPE "PriceType" 1 Text Client;
-    7 PEG_OFFSET "PegOffset" 4 Integer Client;
-    9 DISCRETION_PRICE "DiscretionPrice" 8 Integer Client;
-    10 DISCRETION_PRICE_TYPE "DiscretionPriceType" 1 Text Client;
-    11 DISCRETION_PEG_OFFSET "DiscretionPegOffset" 4 Integer Client;
-    12 POST_ONLY "PostOnly" 1 Text Client;
-    13 RANDOM_RESERVES "RandomReserves" 4 Integer Client;
-    14 ROUTE "Route" 4 Text Client;
-    15 EXPIRE_TIME "ExpireTime" 4 Integer Client;
-    16 TRADE_NOW "TradeNow" 1 Text Client;
-    17 HANDLE_INST "HandleInst" 1 Text Client;
-    18 BBO_WEIGHT "BBO Weight" 1 Text Venue;
-    22 DISPLAY_QUANTITY "Display Quantity" 4 Integer Venue;
-    23 DISPLAY_PRICE "Display Price" 8 Integer Venue;
-    24 GROUP_ID "GroupID" 2 Integer Client;
-    25 SHARES_LOCATED "SharesLocated" 1 Text Client;
-    26 LOCATE_BROKER "LocateBroker" 4 Text Client;
-    27 SIDE "Side" 1 Text Client;
-    28 USER_REF_IDX "UserRefIdx" 1 Integer Client;
-    196 KEEP_PRIORITY "KeepPriority" 1 Text Client;
-    197 SCALE "Scale" 2 Text Client;
-    198 LONG_CLIENT_ORDER_ID "LongClOrdID" 64 Bytes Client;
-    200 STOP_PRICE "StopPrice" 8 Integer Client;
-    201 STOP_KIND "StopKind" 1 Text Client;
-    202 TRAIL_OFFSET "TrailOffset" 4 Integer Client;
-    203 SELF_TRADE_PREVENTION "SelfTradePrevention" 1 Text Client;
-    204 EXPIRE_DATE_TIME "ExpireDateTime" 8 Integer Client;
-    205 ATTRIBUTED "Attributed" 1 Text Client;
-    206 COUNTERPARTY "Counterparty" 4 Text Venue;
-    207 OPEN_QUANTITY "OpenQty" 4 Integer Venue;
-    208 OPEN_ORDERS "OpenOrders" 1 Text Venue;
-    209 INSTRUMENT "Instrument" 32 Text Venue;
-    211 CANCEL_ONLY_UNTIL "CancelOnlyUntil" 8 Integer Venue;
-    212 BALANCES "Balances" 1 Text Venue;
-    213 FEE "Fee" 16 Integer Venue;
-    214 FEE_ASSET "FeeAsset" 8 Text Venue;
-    215 CASH_ORDER_QUANTITY "CashOrderQty" 16 Integer Client;
-    216 SESSION_TERMS "SessionTerms" 1 Text Venue;
+    SECONDARY_ORDER_REFERENCE = 1, "SecondaryOrdRefNum" 8 Integer Venue;
+    FIRM = number(PartTag::FIRM), "Firm" 4 Text Client;
+    MIN_QUANTITY = number(PartTag::MIN_QUANTITY), "MinQty" 4 Integer Client;
+    CUSTOMER_TYPE = number(PartTag::CUSTOMER_TYPE), "CustomerType" 1 Text Client;
+    MAX_FLOOR = number(PartTag::MAX_FLOOR), "MaxFloor" 4 Integer Client;
+    PRICE_TYPE = number(PartTag::PRICE_TYPE), "PriceType" 1 Text Client;
+    PEG_OFFSET = number(PartTag::PEG_OFFSET), "PegOffset" 4 Integer Client;
+    DISCRETION_PRICE = number(PartTag::DISCRETION_PRICE), "DiscretionPrice" 8 Integer Client;
+    DISCRETION_PRICE_TYPE = number(PartTag::DISCRETION_PRICE_TYPE), "DiscretionPriceType" 1 Text Client;
+    DISCRETION_PEG_OFFSET = number(PartTag::DISCRETION_PEG_OFFSET), "DiscretionPegOffset" 4 Integer Client;
+    POST_ONLY = number(PartTag::POST_ONLY), "PostOnly" 1 Text Client;
+    RANDOM_RESERVES = number(PartTag::RANDOM_RESERVES), "RandomReserves" 4 Integer Client;
+    ROUTE = number(PartTag::ROUTE), "Route" 4 Text Client;
+    EXPIRE_TIME = number(PartTag::EXPIRE_TIME), "ExpireTime" 4 Integer Client;
+    TRADE_NOW = number(PartTag::TRADE_NOW), "TradeNow" 1 Text Client;
+    HANDLE_INST = number(PartTag::HANDLE_INST), "HandleInst" 1 Text Client;
+    BBO_WEIGHT = 18, "BBO Weight" 1 Text Venue;
+    DISPLAY_QUANTITY = 22, "Display Quantity" 4 Integer Venue;
+    DISPLAY_PRICE = 23, "Display Price" 8 Integer Venue;
+    GROUP_ID = number(PartTag::GROUP_ID), "GroupID" 2 Integer Client;
+    SHARES_LOCATED = number(PartTag::SHARES_LOCATED), "SharesLocated" 1 Text Client;
+    LOCATE_BROKER = number(PartTag::LOCATE_BROKER), "LocateBroker" 4 Text Client;
+    SIDE = number(PartTag::SIDE), "Side" 1 Text Client;
+    USER_REF_IDX = number(PartTag::USER_REF_IDX), "UserRefIdx" 1 Integer Client;
+    KEEP_PRIORITY = number(PartTag::KEEP_PRIORITY), "KeepPriority" 1 Text Client;
+    SCALE = number(PartTag::ORDER_SCALE), "Scale" 2 Text Client;
+    LONG_CLIENT_ORDER_ID = number(PartTag::LONG_CLIENT_ORDER_ID), "LongClOrdID" 64 Bytes Client;
+    STOP_PRICE = number(PartTag::STOP_PRICE), "StopPrice" 8 Integer Client;
+    STOP_KIND = number(PartTag::STOP_KIND), "StopKind" 1 Text Client;
+    TRAIL_OFFSET = number(PartTag::TRAIL_OFFSET), "TrailOffset" 4 Integer Client;
+    SELF_TRADE_PREVENTION = number(PartTag::SELF_TRADE_PREVENTION), "SelfTradePrevention" 1 Text Client;
+    EXPIRE_DATE_TIME = number(PartTag::EXPIRE_DATE_TIME), "ExpireDateTime" 8 Integer Client;
+    ATTRIBUTED = number(PartTag::ATTRIBUTED), "Attributed" 1 Text Client;
+    COUNTERPARTY = 206, "Counterparty" 4 Text Venue;
+    OPEN_QUANTITY = 207, "OpenQty" 4 Integer Venue;
+    OPEN_ORDERS = number(PartTag::OPEN_ORDERS), "OpenOrders" 1 Text Venue;
+    INSTRUMENT = number(PartTag::INSTRUMENT), "Instrument" 32 Text Venue;
+    CANCEL_ONLY_UNTIL = number(PartTag::CANCEL_ONLY_UNTIL), "CancelOnlyUntil" 8 Integer Venue;
+    BALANCES = number(PartTag::BALANCES), "Balances" 1 Text Venue;
+    FEE = 213, "Fee" 16 Integer Venue;
+    FEE_ASSET = 214, "FeeAsset" 8 Text Venue;
+    CASH_ORDER_QUANTITY = number(PartTag::CASH_ORDER_QUANTITY), "CashOrderQty" 16 Integer Client;
+    SESSION_TERMS = number(PartTag::SESSION_TERMS), "SessionTerms" 1 Text Venue;
 }
 
 /// From this tag on, a reader must not ignore unknown tags.
@@ -179,48 +186,6 @@ impl From<OptionTag> for PartTag {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    /// The record crate names the same tags. Both tables must agree.
-    #[test]
-    fn tags_agree_with_the_record_crate() {
-        let pairs = [
-            (OptionTag::FIRM, PartTag::FIRM),
-            (OptionTag::MIN_QUANTITY, PartTag::MIN_QUANTITY),
-            (OptionTag::CUSTOMER_TYPE, PartTag::CUSTOMER_TYPE),
-            (OptionTag::MAX_FLOOR, PartTag::MAX_FLOOR),
-            (OptionTag::PRICE_TYPE, PartTag::PRICE_TYPE),
-            (OptionTag::PEG_OFFSET, PartTag::PEG_OFFSET),
-            (OptionTag::DISCRETION_PRICE, PartTag::DISCRETION_PRICE),
-            (OptionTag::DISCRETION_PRICE_TYPE, PartTag::DISCRETION_PRICE_TYPE),
-            (OptionTag::DISCRETION_PEG_OFFSET, PartTag::DISCRETION_PEG_OFFSET),
-            (OptionTag::POST_ONLY, PartTag::POST_ONLY),
-            (OptionTag::RANDOM_RESERVES, PartTag::RANDOM_RESERVES),
-            (OptionTag::ROUTE, PartTag::ROUTE),
-            (OptionTag::EXPIRE_TIME, PartTag::EXPIRE_TIME),
-            (OptionTag::TRADE_NOW, PartTag::TRADE_NOW),
-            (OptionTag::HANDLE_INST, PartTag::HANDLE_INST),
-            (OptionTag::GROUP_ID, PartTag::GROUP_ID),
-            (OptionTag::SHARES_LOCATED, PartTag::SHARES_LOCATED),
-            (OptionTag::LOCATE_BROKER, PartTag::LOCATE_BROKER),
-            (OptionTag::SIDE, PartTag::SIDE),
-            (OptionTag::USER_REF_IDX, PartTag::USER_REF_IDX),
-            (OptionTag::KEEP_PRIORITY, PartTag::KEEP_PRIORITY),
-            (OptionTag::SCALE, PartTag::ORDER_SCALE),
-            (OptionTag::LONG_CLIENT_ORDER_ID, PartTag::LONG_CLIENT_ORDER_ID),
-            (OptionTag::STOP_PRICE, PartTag::STOP_PRICE),
-            (OptionTag::STOP_KIND, PartTag::STOP_KIND),
-            (OptionTag::TRAIL_OFFSET, PartTag::TRAIL_OFFSET),
-            (OptionTag::SELF_TRADE_PREVENTION, PartTag::SELF_TRADE_PREVENTION),
-            (OptionTag::EXPIRE_DATE_TIME, PartTag::EXPIRE_DATE_TIME),
-            (OptionTag::ATTRIBUTED, PartTag::ATTRIBUTED),
-            (OptionTag::CASH_ORDER_QUANTITY, PartTag::CASH_ORDER_QUANTITY),
-        ];
-        let client = OPTIONS.iter().filter(|spec| !spec.venue_only).count();
-        assert_eq!(pairs.len(), client);
-        for (tag, part) in pairs {
-            assert_eq!(PartTag::from(tag), part);
-        }
-    }
 
     #[test]
     fn policy_is_reject_for_the_tags_of_ouch_and_from_200_up() {

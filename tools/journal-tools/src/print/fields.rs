@@ -394,7 +394,8 @@ mod tests {
         assert!(tags.len() >= 40, "{}", tags.len());
         for (name, number) in tags {
             let wanted = name.to_ascii_lowercase();
-            assert_eq!(part_name(PartTag(number)), wanted, "of part {number}");
+            let remedy = "name it in `part_known` of tools/journal-tools/src/print/fields.rs";
+            assert_eq!(part_name(PartTag(number)), wanted, "PartTag::{name}: {remedy}");
         }
     }
 

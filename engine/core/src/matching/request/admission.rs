@@ -332,26 +332,65 @@ impl Options<'_> {
     /// Returns whether an option is unsupported, or needs a feature that is not active.
     #[inline]
     pub(crate) fn unsupported(&self, features: &Features) -> bool {
-        self.any()
-            && (self.discretion_price != 0
-                || self.discretion_price_type != price_type::LIMIT
-                || self.discretion_peg_offset != 0
-                || !matches!(self.post_only, post_only::YES | post_only::NO)
-                || !matches!(
-                    self.self_trade_prevention,
-                    0 | self_trade::CANCEL_NEWEST
-                        | self_trade::CANCEL_OLDEST
-                        | self_trade::CANCEL_BOTH
-                        | self_trade::DECREMENT
-                )
-                || (self.has(PartTag::SELF_TRADE_PREVENTION) && self.self_trade_prevention == 0)
-                || self.handle_inst != BLANK
-                || !(matches!(self.customer_type, customer::RETAIL | customer::NOT_RETAIL | BLANK)
-                    || (self.customer_type == customer::PROFESSIONAL && features.professional_customers))
-                || !matches!(self.trade_now, flag::YES | flag::NO | BLANK)
-                || !matches!(self.shares_located, flag::YES | flag::NO)
-                || !matches!(self.attributed, flag::YES | flag::NO)
-                || !matches!(self.keep_priority, flag::YES | flag::NO)
-                || self.stop_kind().is_none())
+        if !self.any() {
+            return false;
+        }
+        // The pattern has no `..`, so that a new option does not compile until it is in one of these groups.
+        let Self {
+            // These are checked here.
+            customer_type,
+            discretion_price,
+            discretion_price_type,
+            discretion_peg_offset,
+            post_only,
+            trade_now,
+            handle_inst,
+            shares_located,
+            self_trade_prevention,
+            attributed,
+            keep_priority,
+            stop_kind: _,
+            // The others allow any value, or are checked together with the order, as in `check_options`.
+            firm: _,
+            min_quantity: _,
+            max_floor: _,
+            price_type: _,
+            peg_offset: _,
+            random_reserves: _,
+            route: _,
+            expire_time: _,
+            group_id: _,
+            locate_broker: _,
+            side: _,
+            user_ref_idx: _,
+            stop_price: _,
+            trail_offset: _,
+            expire_date_time: _,
+            cash_order_quantity: _,
+            scale: _,
+            long_client_order_id: _,
+            present: _,
+            faulty: _,
+        } = self;
+        *discretion_price != 0
+            || *discretion_price_type != price_type::LIMIT
+            || *discretion_peg_offset != 0
+            || !matches!(*post_only, post_only::YES | post_only::NO)
+            || !matches!(
+                *self_trade_prevention,
+                0 | self_trade::CANCEL_NEWEST
+                    | self_trade::CANCEL_OLDEST
+                    | self_trade::CANCEL_BOTH
+                    | self_trade::DECREMENT
+            )
+            || (self.has(PartTag::SELF_TRADE_PREVENTION) && *self_trade_prevention == 0)
+            || *handle_inst != BLANK
+            || !(matches!(*customer_type, customer::RETAIL | customer::NOT_RETAIL | BLANK)
+                || (*customer_type == customer::PROFESSIONAL && features.professional_customers))
+            || !matches!(*trade_now, flag::YES | flag::NO | BLANK)
+            || !matches!(*shares_located, flag::YES | flag::NO)
+            || !matches!(*attributed, flag::YES | flag::NO)
+            || !matches!(*keep_priority, flag::YES | flag::NO)
+            || self.stop_kind().is_none()
     }
 }

@@ -12,13 +12,15 @@ use crate::state::orders::order::{
 };
 use crate::state::price::Grid;
 use lockstep_record::ouch::{BLANK, flag, post_only, price_type, stop_kind, tif};
-use lockstep_record::{ClientOrderId, Part, PartTag, Parts, Policy, Quantity, Timestamp, write_part};
+use lockstep_record::{
+    ClientOrderId, PART_HEADER_LENGTH, Part, PartTag, Parts, Policy, Quantity, Timestamp, write_part,
+};
 
 /// Maximum length of echoed options: every known option once, with part header and padding.
-pub(crate) const ECHO_LENGTH_MAX: usize = 28 * 16 + 24 + 8 + ClientOrderId::LENGTH_MAX;
+pub(crate) const ECHO_LENGTH_MAX: usize = Options::ECHO_LENGTH_MAX;
 
 macro_rules! options {
-    ($( $field:ident: $type:ty = $default:expr, $tag:ident, $read:ident; )*) => {
+    ($( $field:ident: $type:ty = $default:expr, $tag:ident, $read:ident, $exists:path; )*) => {
         // A tag that has no bit in `Options::present` does not compile.
         $( const _: () = assert!(matches!(PartTag::$tag.0, 0..32 | 196..228) && bit(PartTag::$tag) != 0); )*
 
@@ -26,7 +28,7 @@ macro_rules! options {
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         pub(crate) struct Options<'a> {
             /// Which options are present: one bit for each, see `bit(tag)`.
-            present: u64,
+            pub(super) present: u64,
             /// True if an option is unknown and marked *reject*, has the wrong width, or is repeated.
             pub faulty: bool,
             $( pub $field: $type, )*
@@ -34,6 +36,7 @@ macro_rules! options {
 
         impl<'a> Options<'a> {
             pub const NONE: Self = Self { present: 0, faulty: false, $( $field: $default, )* };
+            const ECHO_LENGTH_MAX: usize = 0 $( + echo_length_max::<$type>(PartTag::$tag) )*;
 
             fn set(&mut self, part: &Part<'a>) -> bool {
                 match part.tag {
@@ -45,8 +48,12 @@ macro_rules! options {
                 }
             }
 
-            fn is_known(tag: PartTag) -> bool {
-                matches!(tag, $( PartTag::$tag )|*)
+            #[inline]
+            fn is_known(tag: PartTag, features: &Features) -> bool {
+                match tag {
+                    $( PartTag::$tag => $exists(features), )*
+                    _ => false,
+                }
             }
 
             /// Writes the options that are present as parts, without the channel, in the order of the tag table.
@@ -63,40 +70,57 @@ macro_rules! options {
     };
 }
 
+// Each row has the field, its type and default, the tag, the method of `Part` that reads the value, and the function
+// that says whether the option exists. A new option must depend on a feature, so that old logs replay unchanged.
 options! {
-    firm: [u8; 4] = [b' '; 4], FIRM, alpha;
-    min_quantity: Quantity = Quantity::ZERO, MIN_QUANTITY, quantity;
-    customer_type: u8 = BLANK, CUSTOMER_TYPE, u8;
-    max_floor: Quantity = Quantity::ZERO, MAX_FLOOR, quantity;
-    price_type: u8 = price_type::LIMIT, PRICE_TYPE, u8;
-    peg_offset: i32 = 0, PEG_OFFSET, i32;
-    discretion_price: i64 = 0, DISCRETION_PRICE, i64;
-    discretion_price_type: u8 = price_type::LIMIT, DISCRETION_PRICE_TYPE, u8;
-    discretion_peg_offset: i32 = 0, DISCRETION_PEG_OFFSET, i32;
-    post_only: u8 = post_only::NO, POST_ONLY, u8;
-    random_reserves: Quantity = Quantity::ZERO, RANDOM_RESERVES, quantity;
-    route: [u8; 4] = [b' '; 4], ROUTE, alpha;
-    expire_time: u32 = 0, EXPIRE_TIME, u32;
-    trade_now: u8 = BLANK, TRADE_NOW, u8;
-    handle_inst: u8 = BLANK, HANDLE_INST, u8;
-    group_id: u16 = 0, GROUP_ID, u16;
-    shares_located: u8 = flag::NO, SHARES_LOCATED, u8;
-    locate_broker: [u8; 4] = [b' '; 4], LOCATE_BROKER, alpha;
-    side: u8 = 0, SIDE, u8;
-    user_ref_idx: u8 = 0, USER_REF_IDX, u8;
-    stop_price: i64 = 0, STOP_PRICE, i64;
-    stop_kind: u8 = 0, STOP_KIND, u8;
-    trail_offset: i32 = 0, TRAIL_OFFSET, i32;
-    self_trade_prevention: u8 = 0, SELF_TRADE_PREVENTION, u8;
-    expire_date_time: u64 = 0, EXPIRE_DATE_TIME, u64;
-    attributed: u8 = flag::NO, ATTRIBUTED, u8;
-    cash_order_quantity: [u8; 16] = [0; 16], CASH_ORDER_QUANTITY, alpha;
-    keep_priority: u8 = flag::NO, KEEP_PRIORITY, u8;
-    scale: [u8; 2] = [0; 2], ORDER_SCALE, alpha;
-    long_client_order_id: &'a [u8] = &[], LONG_CLIENT_ORDER_ID, client_order_id;
+    firm: [u8; 4] = [b' '; 4], FIRM, alpha, always;
+    min_quantity: Quantity = Quantity::ZERO, MIN_QUANTITY, quantity, always;
+    customer_type: u8 = BLANK, CUSTOMER_TYPE, u8, always;
+    max_floor: Quantity = Quantity::ZERO, MAX_FLOOR, quantity, always;
+    price_type: u8 = price_type::LIMIT, PRICE_TYPE, u8, always;
+    peg_offset: i32 = 0, PEG_OFFSET, i32, always;
+    discretion_price: i64 = 0, DISCRETION_PRICE, i64, always;
+    discretion_price_type: u8 = price_type::LIMIT, DISCRETION_PRICE_TYPE, u8, always;
+    discretion_peg_offset: i32 = 0, DISCRETION_PEG_OFFSET, i32, always;
+    post_only: u8 = post_only::NO, POST_ONLY, u8, always;
+    random_reserves: Quantity = Quantity::ZERO, RANDOM_RESERVES, quantity, always;
+    route: [u8; 4] = [b' '; 4], ROUTE, alpha, always;
+    expire_time: u32 = 0, EXPIRE_TIME, u32, always;
+    trade_now: u8 = BLANK, TRADE_NOW, u8, always;
+    handle_inst: u8 = BLANK, HANDLE_INST, u8, always;
+    group_id: u16 = 0, GROUP_ID, u16, always;
+    shares_located: u8 = flag::NO, SHARES_LOCATED, u8, always;
+    locate_broker: [u8; 4] = [b' '; 4], LOCATE_BROKER, alpha, always;
+    side: u8 = 0, SIDE, u8, always;
+    user_ref_idx: u8 = 0, USER_REF_IDX, u8, always;
+    stop_price: i64 = 0, STOP_PRICE, i64, always;
+    stop_kind: u8 = 0, STOP_KIND, u8, always;
+    trail_offset: i32 = 0, TRAIL_OFFSET, i32, always;
+    self_trade_prevention: u8 = 0, SELF_TRADE_PREVENTION, u8, always;
+    expire_date_time: u64 = 0, EXPIRE_DATE_TIME, u64, always;
+    attributed: u8 = flag::NO, ATTRIBUTED, u8, with_attribution;
+    cash_order_quantity: [u8; 16] = [0; 16], CASH_ORDER_QUANTITY, alpha, Features::has_funded_market_buys;
+    keep_priority: u8 = flag::NO, KEEP_PRIORITY, u8, Features::has_client_options;
+    scale: [u8; 2] = [0; 2], ORDER_SCALE, alpha, Features::has_client_options;
+    long_client_order_id: &'a [u8] = &[], LONG_CLIENT_ORDER_ID, client_order_id, Features::has_client_options;
+}
+
+/// For the options of the first release, which need no feature.
+fn always(_: &Features) -> bool {
+    true
+}
+
+fn with_attribution(features: &Features) -> bool {
+    features.attribution
+}
+
+/// The most bytes that an option takes in an echo. The channel is not echoed as a part.
+const fn echo_length_max<T: ToPart>(tag: PartTag) -> usize {
+    if tag.0 == PartTag::USER_REF_IDX.0 { 0 } else { PART_HEADER_LENGTH + T::LENGTH_MAX.next_multiple_of(8) }
 }
 
 trait ToPart {
+    const LENGTH_MAX: usize = size_of::<Self::Bytes>();
     type Bytes: AsRef<[u8]>;
     fn to_part(&self) -> Self::Bytes;
 }
@@ -129,6 +153,8 @@ impl<const N: usize> ToPart for [u8; N] {
 }
 
 impl<'a> ToPart for &'a [u8] {
+    /// LongClOrdID is the only option without a fixed length.
+    const LENGTH_MAX: usize = ClientOrderId::LENGTH_MAX;
     type Bytes = &'a [u8];
     fn to_part(&self) -> &'a [u8] {
         self
@@ -139,7 +165,7 @@ impl<'a> ToPart for &'a [u8] {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Halt(pub PartTag);
 
-/// OUCH's own tags end at 28, the venue's are 196 to 215.
+/// OUCH's own tags end at 28, the venue's are 196 to 227.
 const fn bit(tag: PartTag) -> u64 {
     1 << (if tag.0 < 32 { tag.0 } else { tag.0 - PartTag::KEEP_PRIORITY.0 + 32 })
 }
@@ -150,15 +176,7 @@ impl<'a> Options<'a> {
     pub fn parse(parts: Parts<'a>, features: &Features) -> Result<Self, Halt> {
         let mut options = Self::NONE;
         for part in parts {
-            let exists = match part.tag {
-                PartTag::ATTRIBUTED => features.attribution,
-                PartTag::CASH_ORDER_QUANTITY => features.has_funded_market_buys(),
-                PartTag::KEEP_PRIORITY | PartTag::ORDER_SCALE | PartTag::LONG_CLIENT_ORDER_ID => {
-                    features.has_client_options()
-                }
-                _ => true,
-            };
-            if exists && Self::is_known(part.tag) {
+            if Self::is_known(part.tag, features) {
                 let bit = bit(part.tag);
                 // If an option is repeated, the first one counts, so that the channel is known.
                 options.faulty |= options.present & bit != 0 || !options.set_once(&part, bit);
@@ -223,6 +241,44 @@ impl<'a> Options<'a> {
     /// the original's.
     #[inline]
     pub fn inherit(&mut self, original: &Detail, firm: [u8; 4], features: &Features) {
+        // The pattern has no `..`, so that a new option does not compile until it is in one of these groups.
+        let Self {
+            // This function inherits these.
+            firm: _,
+            group_id: _,
+            customer_type: _,
+            trade_now: _,
+            post_only: _,
+            self_trade_prevention: _,
+            attributed: _,
+            // The other steps of `StateMachine::inherit_options` inherit these.
+            max_floor: _,
+            random_reserves: _,
+            expire_time: _,
+            expire_date_time: _,
+            stop_price: _,
+            stop_kind: _,
+            trail_offset: _,
+            price_type: _,
+            peg_offset: _,
+            // The others are not inherited as options.
+            min_quantity: _,
+            discretion_price: _,
+            discretion_price_type: _,
+            discretion_peg_offset: _,
+            route: _,
+            handle_inst: _,
+            shares_located: _,
+            locate_broker: _,
+            side: _,
+            user_ref_idx: _,
+            cash_order_quantity: _,
+            keep_priority: _,
+            scale: _,
+            long_client_order_id: _,
+            present: _,
+            faulty: _,
+        } = self;
         let attributed = features.attribution && original.kept & KEPT_ATTRIBUTED != 0;
         if attributed && !self.has(PartTag::ATTRIBUTED) {
             self.put(PartTag::ATTRIBUTED);

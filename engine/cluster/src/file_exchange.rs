@@ -20,7 +20,7 @@ use lockstep_journal::{LogPosition, LogTail};
 use lockstep_net::{Driver, Limits};
 use lockstep_pipeline::journal::storage_fatal;
 use lockstep_pipeline::status::repairs::Repairs;
-use lockstep_raft::{Membership, NodeId, NodeSet};
+use lockstep_raft::{Membership, NodeId, NodeSet, Term};
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::counters::Counters;
 use lockstep_runtime::event_log::Warnings;
@@ -43,7 +43,7 @@ pub struct FileExchange<S: Storage, D> {
     files: FileServer<S>,
     /// The hard state's commit index. Later batches are served too, but prove nothing by themselves.
     commit_index: u64,
-    loss_term: u64,
+    loss_term: Term,
     holders: Holders,
     /// The index of the stored membership, if this node is in it.
     membership_index: Option<u64>,
@@ -121,7 +121,7 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
             driver,
             files: FileServer::new(Some(journal.clone()), None, archive, length),
             commit_index: stored.commit_index,
-            loss_term: stored.loss_term,
+            loss_term: Term(stored.loss_term),
             repairs: Arc::clone(&parts.repairs),
             has_new_peer: false,
             absent_voters: nodes.iter().copied().filter(|peer| membership.is_voter(*peer)).collect(),
@@ -132,7 +132,7 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
             // Whatever a standby has reported as committed was on this disk first.
             let reported = nodes.iter().map(|peer| stored.members.acknowledged(peer.0));
             exchange.peers.seen_acknowledged =
-                reported.map(|batch| (batch.term, batch.index)).max().unwrap_or_default();
+                reported.map(|batch| (Term(batch.term), batch.index)).max().unwrap_or_default();
         }
         exchange.update_routes();
         Ok(Some(exchange))
@@ -204,7 +204,7 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
     pub fn has_acknowledged_after(&self, tail: &LogTail) -> bool {
         let (term, index) = self.peers.seen_acknowledged;
         let is_covered = term < self.loss_term;
-        (term, index) > (tail.term, tail.index) && !is_covered
+        (term, index) > (Term(tail.term), tail.index) && !is_covered
     }
 
     /// Whether a voter has not connected since this exchange began.

@@ -7,7 +7,7 @@
 
 use crate::protocol::control::{AdminFragment, AdminKind};
 use lockstep_admin_api::frame::{REQUEST_LENGTH_MAX, RESPONSE_LENGTH_MAX};
-use lockstep_raft::NodeId;
+use lockstep_raft::{NodeId, Term};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 /// The maximum payload of a fragment, in bytes.
@@ -27,7 +27,7 @@ pub struct AdminMessage {
     /// Chosen by the sender of a request, and repeated in the response.
     pub number: u64,
     /// In a request: the term in which the receiver is believed to lead.
-    pub term: u64,
+    pub term: Term,
     pub bytes: Vec<u8>,
 }
 
@@ -124,7 +124,7 @@ impl AdminChannel {
                 number: message.number,
                 offset: offset as u64,
                 length: message.bytes.len() as u64,
-                term: message.term,
+                term: message.term.0,
                 committed: 0,
             },
             bytes: message.bytes[offset..end].to_vec(),
@@ -154,7 +154,7 @@ impl AdminChannel {
             peer,
             kind: header.kind,
             number: header.number,
-            term: header.term,
+            term: Term(header.term),
             bytes: Vec::new(),
         });
         let length_max = REQUEST_LENGTH_MAX.max(RESPONSE_LENGTH_MAX) + ENVELOPE_BYTES;
@@ -260,7 +260,7 @@ mod tests {
             peer: PEER,
             kind: AdminKind::Request,
             number: 7,
-            term: 3,
+            term: Term(3),
             bytes: (0..length).map(|at| (at % 251) as u8).collect(),
         }
     }

@@ -260,7 +260,7 @@ fn persistent_state(
     retired_keys_version: u64,
 ) -> PersistentState {
     // In a cluster, this placeholder only restricts the node, and an election decides on the loss term.
-    let loss_term = if evidence.loss_term == LOSS_TERM_NEXT { 0 } else { evidence.loss_term };
+    let loss_term = if evidence.loss_term == LOSS_TERM_NEXT { Term(0) } else { Term(evidence.loss_term) };
     PersistentState {
         hard_state: HardState { term: Term(stored.term), vote: (stored.vote != 0).then_some(NodeId(stored.vote)) },
         restriction: restriction(evidence),

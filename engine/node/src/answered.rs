@@ -3,6 +3,7 @@
 //! The log has no digest of its last batches, so nothing else shows that another binary replays them differently.
 
 use lockstep_pipeline::status::digests::BatchDigest;
+use lockstep_record::Term;
 use lockstep_runtime::counters::{ChecksumKind, CounterId, CountersView};
 use std::path::Path;
 
@@ -17,5 +18,5 @@ pub fn last_answered(metrics: &Path, node: u64) -> Option<BatchDigest> {
     let index = value(CounterId::AnsweredIndex)?;
     let digests = view.checksums(ChecksumKind::Digest).ok()?;
     let (_, digest) = digests.into_iter().find(|(found, _)| *found == index)?;
-    Some(BatchDigest { term: value(CounterId::AnsweredTerm)?, index, digest })
+    Some(BatchDigest { term: Term(value(CounterId::AnsweredTerm)?), index, digest })
 }

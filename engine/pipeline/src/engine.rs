@@ -59,7 +59,7 @@ pub struct EngineAgent {
     /// `None` on a single node, whose log has only its own digests.
     digests: Option<DigestCheck>,
     /// The last term in which a client has logged in.
-    served_term: u64,
+    served_term: Term,
     /// Whether this node was the leader of `served_term`.
     has_led_served_term: bool,
     counters: EngineCounters,
@@ -93,7 +93,7 @@ impl EngineAgent {
             pages: Arc::default(),
             hold: None,
             digests: None,
-            served_term: 0,
+            served_term: Term(0),
             has_led_served_term: false,
             counters: EngineCounters {
                 index: counters.counter(CounterId::AppliedIndex),
@@ -235,11 +235,11 @@ impl EngineAgent {
         };
         if self.served_term != term {
             self.served_term = term;
-            self.has_led_served_term = status.leading() == Some(Term(term));
+            self.has_led_served_term = status.leading() == Some(term);
         }
         if self.has_led_served_term {
             status.served.set_answered(term, index);
-            self.counters.answered_term.set(term);
+            self.counters.answered_term.set(term.0);
             self.counters.answered_index.set(index);
         }
     }

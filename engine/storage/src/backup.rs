@@ -17,7 +17,7 @@ use lockstep_journal::{LogBuffer, LogPosition};
 use lockstep_pipeline::journal::storage_fatal;
 use lockstep_pipeline::status::Status;
 use lockstep_pipeline::status::repairs::LostBatch;
-use lockstep_record::{Kind, Record};
+use lockstep_record::{Kind, Record, Term};
 use lockstep_runtime::agent::{Now, Stop};
 use lockstep_runtime::counters::{Counter, CounterId, Counters};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -200,9 +200,10 @@ impl<S: Storage> BackupWorker<S> {
         if !is_loss(fork) {
             return;
         }
+        let common_term = Term(fork.common_term);
         match &self.loss_handler {
             LossHandler::Cluster(status) => {
-                status.repairs.report_lost_batch(LostBatch { index: fork.header.index, common_term: fork.common_term })
+                status.repairs.report_lost_batch(LostBatch { index: fork.header.index, common_term })
             }
             // A timeline that began after the fork already covers the loss.
             LossHandler::SingleNode { loss_term, .. } if fork.common_term < *loss_term => {}

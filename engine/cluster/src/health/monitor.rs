@@ -18,7 +18,7 @@ use lockstep_admin_api::protocol::ClusterView;
 use lockstep_journal::directory::{Acknowledged, NodeIds, PeerJournals};
 use lockstep_net::Connections;
 use lockstep_pipeline::status::Status;
-use lockstep_raft::{Health, Membership, NodeId, Restriction};
+use lockstep_raft::{Health, Membership, NodeId, Restriction, Term};
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::clock::SKEW_NS_MAX;
 use lockstep_runtime::counters::Counter;
@@ -75,7 +75,7 @@ pub struct HealthMonitor {
     is_start_stored: bool,
     begun_ns: u64,
     /// The newest term with a leader, and when this node first saw that leader.
-    term: u64,
+    term: Term,
     term_ns: u64,
     /// When this node last had a leader.
     led_ns: u64,
@@ -136,7 +136,7 @@ impl HealthMonitor {
             start: parts.start,
             is_start_stored: false,
             begun_ns: now.monotonic_ns,
-            term: 0,
+            term: Term(0),
             term_ns: 0,
             led_ns: now.monotonic_ns,
             warn_ns: 0,
@@ -382,7 +382,7 @@ impl HealthMonitor {
         let stream_verdict = streams.verdict(voters);
         let reports = Reports { state, streams };
         if let Some(leader) = log.raft.leader() {
-            self.reference.check_leader(leader, log.raft.term().0, reports, &status.served);
+            self.reference.check_leader(leader, log.raft.term(), reports, &status.served);
         }
         self.reference.check(voters.contains(&self.node).then_some(voters), reports, &status.served);
         let is_suspect = self.reference.is_suspect() || state_verdict.is_suspect() || stream_verdict.is_suspect();
@@ -455,7 +455,7 @@ impl HealthMonitor {
             self.slow_link.check(&log.raft, &self.peer_reports, now_ns);
         }
         self.feed.send(now_ns, &self.status.feed, peers, to);
-        let term = log.raft.term().0;
+        let term = log.raft.term();
         if term != self.term && log.raft.leader().is_some() {
             self.term = term;
             self.term_ns = now_ns;
@@ -473,7 +473,7 @@ impl HealthMonitor {
     #[inline]
     pub fn may_defer_reports(&self, now: Now, log: &ReplicatedLog) -> bool {
         let now_ns = now.monotonic_ns;
-        let is_term_stable = log.raft.term().0 == self.term && now_ns.saturating_sub(self.term_ns) >= NEW_TERM_NS;
+        let is_term_stable = log.raft.term() == self.term && now_ns.saturating_sub(self.term_ns) >= NEW_TERM_NS;
         let is_searching = self.peer_reports.is_searching() || self.stream_reports.is_searching();
         let has_changes = self.position_sent_ns == 0 || self.feed.have_receivers_changed(&self.status.feed);
         is_term_stable && !is_searching && !has_changes && now_ns.saturating_sub(self.reported_ns) < DEFERRAL_NS_MAX
@@ -516,7 +516,7 @@ impl HealthMonitor {
         let positions = self.peer_reports.iter().filter_map(|o| Some((o.node, o.position?)));
         let positions: Vec<_> = [(self.node, own)].into_iter().chain(positions).collect();
         let any_is = |kind| positions.iter().any(|(_, p)| p.restriction == Some(kind));
-        let leader = self.peer_reports.leader(log.raft.term().0);
+        let leader = self.peer_reports.leader(log.raft.term());
         if is_refused {
             tracing::warn!(
                 "cluster: this node is refused at its peers' addresses; earlier log lines have the reason, and whether it is \

@@ -8,7 +8,7 @@
 use crate::protocol::control::{LogReport, StateDigest};
 use lockstep_journal::directory::{Acknowledged, NodeIds};
 use lockstep_journal::state_sync::TransferProgress;
-use lockstep_raft::{NodeId, NodeSet};
+use lockstep_raft::{NodeId, NodeSet, Term};
 use lockstep_runtime::counters::ChecksumHistory;
 
 /// The maximum number of steps in the binary search for the first batch after which two states
@@ -132,9 +132,9 @@ impl PeerReports {
     }
 
     /// Returns a peer that reports a leader in `term` or later, and that leader.
-    pub fn leader(&self, term: u64) -> Option<(NodeId, u64)> {
+    pub fn leader(&self, term: Term) -> Option<(NodeId, u64)> {
         let positions = self.peers.iter().filter_map(|other| Some((other.node, other.position?)));
-        let leading = positions.filter(|(_, position)| position.leader != 0 && position.term >= term);
+        let leading = positions.filter(|(_, position)| position.leader != 0 && Term(position.term) >= term);
         let newest = leading.max_by_key(|(_, position)| position.term);
         newest.map(|(node, position)| (node, position.leader))
     }

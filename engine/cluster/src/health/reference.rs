@@ -6,7 +6,7 @@
 use super::divergence::Outvoted;
 use super::peer_reports::PeerReports;
 use lockstep_pipeline::status::digests::{Contradiction, ServedStatus};
-use lockstep_raft::NodeId;
+use lockstep_raft::{NodeId, Term};
 use lockstep_runtime::fatal::Fatal;
 
 /// The peers' reports of the two checksums that replicas compare.
@@ -20,7 +20,7 @@ pub(super) struct Reports<'a> {
 #[derive(Debug)]
 struct DeferredExit {
     /// The term in which this node responded.
-    term: u64,
+    term: Term,
     fatal: Fatal,
 }
 
@@ -36,12 +36,12 @@ pub struct Reference {
     deferred_exit: Option<DeferredExit>,
     /// Whether this node has a contradiction that no timeline has ended.
     is_contradicted: bool,
-    lost_term: Option<u64>,
+    lost_term: Option<Term>,
 }
 
 impl Reference {
     /// Compares this node with the leader of `term`, which is a peer.
-    pub(super) fn check_leader(&mut self, leader: NodeId, term: u64, reports: Reports<'_>, served: &ServedStatus) {
+    pub(super) fn check_leader(&mut self, leader: NodeId, term: Term, reports: Reports<'_>, served: &ServedStatus) {
         let comparisons =
             [(&mut self.state_contradiction, reports.state), (&mut self.stream_contradiction, reports.streams)];
         for (known, reports) in comparisons {
@@ -110,7 +110,7 @@ impl Reference {
     }
 
     /// The last term whose clients were told something else than a quorum has now.
-    pub fn lost_term(&self) -> Option<u64> {
+    pub fn lost_term(&self) -> Option<Term> {
         self.lost_term
     }
 }

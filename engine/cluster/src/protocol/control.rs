@@ -15,7 +15,7 @@ use lockstep_journal::state_sync::{ChunkPosition, TransferProgress};
 use lockstep_pipeline::secrets::logins::LoginMac;
 use lockstep_pipeline::status::audit::Fragment;
 use lockstep_raft::message::MESSAGE_LENGTH;
-use lockstep_raft::{NodeId, Restriction};
+use lockstep_raft::{NodeId, Restriction, Term};
 use lockstep_record::command::ReportMember;
 use thiserror::Error;
 use zerocopy::little_endian::{U16, U32, U64};
@@ -307,13 +307,13 @@ impl Layout {
 
 impl ControlMessage {
     /// The term in this message from which the receiver may calculate a loss term; 0 if there is none.
-    pub fn term(&self) -> u64 {
+    pub fn term(&self) -> Term {
         match self {
-            Self::LossTerm(term) => *term,
-            Self::LossEvidence(evidence) => evidence.commit_term,
-            Self::Acknowledged(batch) => batch.term,
-            Self::LogReport(report) => report.term,
-            _ => 0,
+            Self::LossTerm(term) => Term(*term),
+            Self::LossEvidence(evidence) => Term(evidence.commit_term),
+            Self::Acknowledged(batch) => Term(batch.term),
+            Self::LogReport(report) => Term(report.term),
+            _ => Term(0),
         }
     }
 

@@ -14,7 +14,7 @@ use crate::transport::probe::Contact;
 use lockstep_admin_api::protocol::AcceptedLoss;
 use lockstep_config::ClusterIds;
 use lockstep_net::Driver;
-use lockstep_raft::{ChangeRefused, MembershipChange, NodeId, PeerStatus, Term};
+use lockstep_raft::{ChangeRefused, MembershipChange, NodeId, PeerStatus};
 use lockstep_runtime::agent::Now;
 
 impl<D: Driver> Replica<D> {
@@ -70,7 +70,7 @@ impl<D: Driver> Replica<D> {
         self.peers.isolate(&mut self.driver);
         let id = self.membership.meta.timeline_id.numbered(timeline_id);
         // In a term below the loss term, the next leader would start another timeline for the same loss.
-        let term_min = Term(self.peers.loss_term);
+        let term_min = self.peers.loss_term;
         self.log.force_promote(timeline_id, id, term_min);
         // The promotion has reset Raft's loss term. Without it, a covered loss that the backup reports would look new.
         self.log.raft.handle_loss_term(term_min);

@@ -37,7 +37,7 @@ pub(super) struct LossState {
     /// This node's [`Evidence::truncated_end`]; 0 once the node is no longer restricted.
     truncated_end: u64,
     /// The loss term on which this node has last acted. A higher one awaits [`Replica::handle_loss_term`].
-    handled_loss_term: u64,
+    handled_loss_term: Term,
     /// The result of [`Replica::longer_standby`] at the last health check.
     longer_standby: Option<NodeId>,
     /// The monotonic time until which a standby that has not reported its log is assumed to have a longer one.
@@ -45,7 +45,7 @@ pub(super) struct LossState {
 }
 
 impl LossState {
-    pub fn new(truncated_end: u64, loss_term: u64, standbys_until_ns: u64) -> Self {
+    pub fn new(truncated_end: u64, loss_term: Term, standbys_until_ns: u64) -> Self {
         Self { truncated_end, handled_loss_term: loss_term, longer_standby: None, standbys_until_ns }
     }
 }
@@ -107,11 +107,11 @@ impl<D: Driver> Replica<D> {
     /// Raises the loss term if this node, which has just won a unanimous election, may lack acknowledged batches.
     #[cold]
     fn check_election(&mut self, ballot: &[Vote]) {
-        let term = self.log.raft.term().0;
+        let term = self.log.raft.term();
         let missing = self.log.raft.missing_commit();
         // Nothing is acknowledged before the first term. But if a batch is known to be committed, the voters have lost
         // their terms too, and the cluster only looks new.
-        let is_new_cluster = term <= 1 && missing.is_none();
+        let is_new_cluster = term <= Term(1) && missing.is_none();
         if is_new_cluster || !self.may_be_incomplete(ballot) {
             return;
         }
@@ -127,16 +127,16 @@ impl<D: Driver> Replica<D> {
         self.peers.loss_term = self.peers.loss_term.max(term);
         if let Some((missing_term, _)) = missing {
             // After a disk rollback, the missing batch can be of this term or a later one.
-            self.peers.loss_term = self.peers.loss_term.max(missing_term.0 + 1);
+            self.peers.loss_term = self.peers.loss_term.max(missing_term.next());
         }
-        assert!(self.peers.loss_term >= self.log.last_tail().term, "the loss term precedes the log's last batch");
+        assert!(self.peers.loss_term >= self.log.last_term(), "the loss term precedes the log's last batch");
     }
 
     /// Raises the loss term above `term`, whose committed batch `index` is missing from some copy of the log. Raft
     /// never removes a committed batch, so this loss is certain. Does nothing while no leader is known.
     #[cold]
     fn handle_conflicting_commit(&mut self, term: Term, index: LogIndex) {
-        let is_covered = term.0 < self.peers.loss_term;
+        let is_covered = term < self.peers.loss_term;
         if is_covered || !self.knows_leader() {
             return;
         }
@@ -145,13 +145,13 @@ impl<D: Driver> Replica<D> {
              records. Keep the journals and backups of all nodes: `lockstep cluster loss` lists those records"
         );
         self.peers.loss_term = self.next_loss_term();
-        assert!(self.peers.loss_term > term.0, "the loss term does not cover batch {index} of term {term}");
+        assert!(self.peers.loss_term > term, "the loss term does not cover batch {index} of term {term}");
     }
 
     /// Raises the loss term because the leader of `term` has responded to clients from another state than a quorum has
     /// now. Does nothing if a later timeline has begun or is about to, or while no leader is known.
     #[cold]
-    fn handle_contradiction(&mut self, term: u64) {
+    fn handle_contradiction(&mut self, term: Term) {
         let served = &self.host.status.served;
         // A loss term above `term` helps only while the engine has yet to reach it. A leader may have begun the loss
         // term without a new timeline, and failed before it learned of the loss. The loss term must then rise again.
@@ -174,14 +174,14 @@ impl<D: Driver> Replica<D> {
     /// timeline began, so this also works after a start from a snapshot (decision 0054).
     pub(super) fn check_missed_timeline(&mut self) {
         let loss_term = self.peers.loss_term;
-        if loss_term == 0 || !self.log.raft.is_leader() {
+        if loss_term == Term(0) || !self.log.raft.is_leader() {
             return;
         }
         let served = &self.host.status.served;
         // Until the engine has reached this leader's term, a batch that is not applied yet may start the timeline.
-        if served.applied_term() == self.log.raft.term().0 && served.has_reached_without_timeline(loss_term) {
+        if served.applied_term() == self.log.raft.term() && served.has_reached_without_timeline(loss_term) {
             tracing::error!(
-                loss_term,
+                loss_term = loss_term.0,
                 "cluster: possible data loss: an earlier leader failed before it could start a new timeline"
             );
             self.peers.loss_term = self.next_loss_term();
@@ -194,21 +194,21 @@ impl<D: Driver> Replica<D> {
     /// has batches, and no leader would start a timeline for it.
     fn knows_leader(&self) -> bool {
         let raft = &self.log.raft;
-        raft.leader().is_some() || self.health.peer_reports.leader(raft.term().0).is_some()
+        raft.leader().is_some() || self.health.peer_reports.leader(raft.term()).is_some()
     }
 
     /// The first term that no leader has begun, as far as the connected nodes know, or the current loss term if that is
     /// higher.
-    pub(super) fn next_loss_term(&self) -> u64 {
+    pub(super) fn next_loss_term(&self) -> Term {
         let raft = &self.log.raft;
-        let mut highest_term = raft.term().0;
+        let mut highest_term = raft.term();
         for (_, report) in self.log_reports() {
-            highest_term = highest_term.max(report.term);
+            highest_term = highest_term.max(Term(report.term));
         }
         let (commit_term, _) = raft.known_commit();
-        highest_term = highest_term.max(commit_term.0);
-        let next = self.peers.loss_term.max(highest_term + 1);
-        assert!(next > self.log.last_tail().term, "the log has a batch of term {next}, which no leader has begun");
+        highest_term = highest_term.max(commit_term);
+        let next = self.peers.loss_term.max(highest_term.next());
+        assert!(next > self.log.last_term(), "the log has a batch of term {next}, which no leader has begun");
         next
     }
 
@@ -221,9 +221,9 @@ impl<D: Driver> Replica<D> {
             // A peer may have chosen the loss term without knowing of this term, so it is moved past it.
             self.peers.loss_term = self.next_loss_term();
         }
-        let loss_term = Term(self.peers.loss_term);
-        assert!(loss_term.0 > self.loss.handled_loss_term, "the loss term decreased to {loss_term}");
-        self.loss.handled_loss_term = loss_term.0;
+        let loss_term = self.peers.loss_term;
+        assert!(loss_term > self.loss.handled_loss_term, "the loss term decreased to {loss_term}");
+        self.loss.handled_loss_term = loss_term;
         self.peers.send_loss_term(self.driver.connections(), |_| true);
         let raft = &mut self.log.raft;
         raft.handle_loss_term(loss_term);
@@ -248,7 +248,7 @@ impl<D: Driver> Replica<D> {
             // Raft ignores a commit of a term below the loss term, as covered. This loss is covered if the log has
             // begun a timeline since it forked from the backup. So Raft gets the term of the last batch before the
             // fork. The lost batch's own term may be higher, and would let the same loss start a second timeline.
-            self.log.raft.handle_known_commit(Term(lost.common_term), LogIndex(lost.index));
+            self.log.raft.handle_known_commit(lost.common_term, LogIndex(lost.index));
         }
 
         let has_caught_up = self.log.raft.restriction().is_none();

@@ -88,7 +88,7 @@ fn restore_raft(parts: &ReplicaParts, seed: u64, now: Now) -> RaftNode {
     assert!(raft.term() >= stored.hard_state.term, "the term decreased at the start");
     raft.set_acks_from_memory(stored.has_unsynced_acks);
     raft.set_volatile(parts.is_volatile);
-    raft.handle_loss_term(Term(stored.loss_term));
+    raft.handle_loss_term(stored.loss_term);
     // Only current members count: a former member's commit may belong to a timeline that a promotion has ended.
     let of_peers = raft.membership().nodes().into_iter().map(|node| stored.journals.acknowledged(node.0));
     for batch in of_peers.chain([stored.acknowledged, parts.torn_commit]) {
@@ -268,8 +268,8 @@ impl<D: Driver> Replica<D> {
         let has_diverged = failed.is_some_and(|why| why.code == ExitCode::Diverged);
         let loss_term = self.peers.loss_term;
         // The leader of an earlier term may not know of the loss yet.
-        let is_contradicted = self.log.contradicted_commit().is_some() && loss_term <= self.log.raft.term().0;
-        let has_missed_loss = self.log.last_tail().term < loss_term;
+        let is_contradicted = self.log.contradicted_commit().is_some() && loss_term <= self.log.raft.term();
+        let has_missed_loss = self.log.last_term() < loss_term;
         let differs_from_cluster = has_diverged || is_contradicted;
         if !has_missed_loss || !differs_from_cluster {
             return Ok(());
@@ -339,8 +339,8 @@ impl<D: Driver> Replica<D> {
             self.metrics.invalidate();
         }
         match raft.leader() {
-            Some(leader) => status.set_leader(leader.0, raft.term().0),
-            None => status.set_leader(0, 0),
+            Some(leader) => status.set_leader(leader.0, raft.term()),
+            None => status.set_leader(0, Term(0)),
         }
         status.set_leader_silent(raft.is_leader_silent());
         let leading = status.leading();
@@ -477,7 +477,7 @@ impl<D: Driver> Consensus for Replica<D> {
 
     /// A promotion needs nothing on disk for this: it counts only after a later batch of the same log is committed.
     fn poll_timeline(&mut self) -> Option<StartTimeline> {
-        let is_forked = self.lifecycle.promotion().is_some() || self.log.last_tail().term < self.peers.loss_term;
+        let is_forked = self.lifecycle.promotion().is_some() || self.log.last_term() < self.peers.loss_term;
         let last = self.log.last_tail().index;
         let committed = self.committed.index.0;
         if is_forked && last > committed {

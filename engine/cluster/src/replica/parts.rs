@@ -102,7 +102,7 @@ pub(crate) struct PersistInputs {
     pub restriction: Option<Restriction>,
     pub awaits_voters: bool,
     pub has_unsynced_acks: bool,
-    pub loss_term: u64,
+    pub loss_term: Term,
     pub acknowledged: Acknowledged,
 }
 

@@ -9,7 +9,7 @@ use lockstep_journal::directory::{
 };
 use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_pipeline::status::Status;
-use lockstep_raft::{HardState, Restriction};
+use lockstep_raft::{HardState, Restriction, Term};
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::worker::{Wake, Worker};
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub struct PersistentState {
     pub has_unsynced_acks: bool,
     /// See [`directory::HardState::loss_term`]. A node that accepts a loss stores it in the same write as the end of
     /// its `restriction`.
-    pub loss_term: u64,
+    pub loss_term: Term,
     /// See [`directory::HardState::acknowledged`].
     pub acknowledged: Acknowledged,
     /// The journal id, incarnation and acknowledged position of each peer.
@@ -121,7 +121,7 @@ impl<S: Storage> HardStateWriter<S> {
             has_truncated_tail: state.restriction == Some(Restriction::TruncatedTail),
             truncated_end: if state.restriction.is_some() { before.truncated_end } else { 0 },
             awaits_voters: state.awaits_voters,
-            loss_term: state.loss_term,
+            loss_term: state.loss_term.0,
             members: state.journals,
             membership: state.membership,
             policy: Some(if state.has_unsynced_acks {

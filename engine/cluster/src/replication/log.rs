@@ -344,6 +344,11 @@ impl ReplicatedLog {
         self.tails.back().copied().unwrap_or(LogTail::EMPTY)
     }
 
+    /// The term of the last batch.
+    pub fn last_term(&self) -> Term {
+        Term(self.last_tail().term)
+    }
+
     /// The end positions of the log in the log buffer and on disk.
     pub fn positions(&self) -> (u64, u64) {
         let durable = self.buffer.durable_position();
@@ -448,7 +453,7 @@ impl ReplicatedLog {
 
     /// Whether this node leads, and has decided what the first batch of its term holds.
     pub fn has_begun_leading(&self) -> bool {
-        self.raft.is_leader() && (!self.is_following || self.last_tail().term == self.raft.term().0)
+        self.raft.is_leader() && (!self.is_following || self.last_term() == self.raft.term())
     }
 
     pub fn buffer_space(&mut self) -> BufferSpace {

@@ -342,7 +342,7 @@ impl Peers {
             return Stage::Closing;
         }
         let [term, index] = theirs.acknowledged.map(|number| number.get());
-        self.seen_acknowledged = self.seen_acknowledged.max((term, index));
+        self.seen_acknowledged = self.seen_acknowledged.max((Term(term), index));
         if let Some(log) = log {
             self.check_rollback(&theirs, log);
         }
@@ -398,10 +398,11 @@ impl Peers {
     /// Compares this node's disk with what the peer has seen of it.
     fn check_rollback(&self, theirs: &Hello, log: &mut ReplicatedLog) {
         let [term, index] = theirs.acknowledged.map(|number| number.get());
+        let (term, index) = (Term(term), LogIndex(index));
         // A peer that was absent when a new timeline began reports the loss that caused it. Acting on it would start
         // another one.
-        let is_covered = term != 0 && term < self.loss_term;
-        let has_timeline_begun = self.loss_term <= log.last_tail().term;
+        let is_covered = term != Term(0) && term < self.loss_term;
+        let has_timeline_begun = self.loss_term <= log.last_term();
         if is_covered && has_timeline_begun {
             return;
         }
@@ -414,8 +415,8 @@ impl Peers {
             );
             log.raft.handle_disk_rollback();
         }
-        log.raft.handle_known_commit(Term(term), LogIndex(index));
-        if log.raft.is_behind((Term(term), LogIndex(index))) {
+        log.raft.handle_known_commit(term, index);
+        if log.raft.is_behind((term, index)) {
             tracing::error!(
                 "cluster: node {} saw this node acknowledge batch {index} of term {term}, but the log here (last batch {}) does not \
                  have it: the disk is damaged, was rolled back or has lost writes. This node does not count towards a quorum until it has caught \

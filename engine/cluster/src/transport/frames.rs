@@ -59,10 +59,10 @@ impl Peers {
     /// Sends the loss term, if there is one, to each connected peer that `is_receiver` selects.
     pub fn send_loss_term(&mut self, to: &mut Connections, is_receiver: impl Fn(NodeId) -> bool) {
         let term = self.loss_term;
-        if term == 0 {
+        if term == Term(0) {
             return;
         }
-        self.send_control(to, |node| is_receiver(node).then_some(ControlMessage::LossTerm(term)));
+        self.send_control(to, |node| is_receiver(node).then_some(ControlMessage::LossTerm(term.0)));
     }
 
     /// Sends a fragment of a forwarded admin request or of its response.
@@ -213,7 +213,7 @@ impl Peers {
             }
             Content::Control(control) => {
                 let term = control.term();
-                if log.as_ref().is_some_and(|log| log.raft.is_unreachable(Term(term))) {
+                if log.as_ref().is_some_and(|log| log.raft.is_unreachable(term)) {
                     self.log_refusal(format_args!("node {node}"), format_args!("no election reaches term {term}"));
                     to.close(id, Close::Now);
                     return ControlFlow::Break(());
@@ -272,9 +272,9 @@ impl Peers {
             }
             // The loss term takes effect at once: a vote in the same read may make this node the leader.
             ControlMessage::LossTerm(term) => {
-                self.loss_term = self.loss_term.max(term);
+                self.loss_term = self.loss_term.max(Term(term));
                 if let Some(log) = log {
-                    log.raft.handle_loss_term(Term(self.loss_term));
+                    log.raft.handle_loss_term(self.loss_term);
                 }
             }
             _ => {

@@ -32,7 +32,7 @@ use crate::replication::outbox::{Outbox, SEND_BUFFER_BYTES};
 use gateway_keys::LinkGatewayKeys;
 use lockstep_journal::directory::{Acknowledged, NodeStart, PeerJournals, StoredMembership};
 use lockstep_net::{Close, ConnectionId, Driver, Limits};
-use lockstep_raft::NodeId;
+use lockstep_raft::{NodeId, Term};
 use lockstep_record::command::ReportMember;
 use lockstep_runtime::event_log::Warnings;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -231,9 +231,9 @@ pub struct Peers {
     /// A drill connects to no node: its addresses are those of production.
     pub is_drill: bool,
     /// The highest [`crate::replication::hard_state::PersistentState::loss_term`] of this node and its peers.
-    pub loss_term: u64,
+    pub loss_term: Term,
     /// Term and index of the last batch that a peer has seen this node acknowledge, according to the hellos.
-    pub seen_acknowledged: (u64, u64),
+    pub seen_acknowledged: (Term, u64),
     /// This node is force-promoted, and that is not on its disk yet. Until then no peer may see the
     /// new timeline: it would exit as fenced, although a crash could undo the promotion.
     is_isolated: bool,
@@ -339,8 +339,8 @@ impl Peers {
             removed_index: 0,
             superseded_by: None,
             is_drill: false,
-            loss_term: 0,
-            seen_acknowledged: (0, 0),
+            loss_term: Term(0),
+            seen_acknowledged: (Term(0), 0),
             is_isolated: false,
             is_duplicate: false,
             events: VecDeque::new(),

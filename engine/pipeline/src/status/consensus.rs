@@ -2,7 +2,7 @@
 
 use super::Status;
 use lockstep_admin_api::protocol::Durability;
-use lockstep_record::LogIndex;
+use lockstep_record::{LogIndex, Term};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -39,7 +39,7 @@ impl ConsensusStatus {
 
 impl Status {
     /// `term` is the leader's term; 0 if there is no leader.
-    pub fn set_leader(&self, node: u64, term: u64) {
+    pub fn set_leader(&self, node: u64, term: Term) {
         if self.leader() != node || self.leader_history.leader_term() != term {
             self.consensus.leader.store(node, Ordering::Relaxed);
             self.leader_history.set_leader_term(term);

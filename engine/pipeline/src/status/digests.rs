@@ -6,7 +6,7 @@
 
 use lockstep_core::StateMachine;
 use lockstep_journal::BatchView;
-use lockstep_record::{Kind, Record};
+use lockstep_record::{Kind, Record, Term};
 use std::sync::atomic::{AtomicU64, Ordering};
 use thiserror::Error;
 
@@ -40,14 +40,14 @@ pub enum LoggedDigest {
 /// The leader of `term` served clients, and had another state after batch `index`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Contradiction {
-    pub term: u64,
+    pub term: Term,
     pub index: u64,
 }
 
 /// The digest after one batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct BatchDigest {
-    pub term: u64,
+    pub term: Term,
     pub index: u64,
     pub digest: u64,
 }
@@ -58,13 +58,13 @@ pub struct DigestCheck {
     /// The digest and the feature set after each recent batch, at its index modulo [`DIGESTS_MAX`].
     digests: Vec<(BatchDigest, u64)>,
     /// The term of the last applied batch.
-    term: u64,
+    term: Term,
     /// The last term in which a client has logged in.
-    served_term: u64,
+    served_term: Term,
     timeline: u32,
     /// The term that began the timeline. If that was before this check began, it is
     /// [`StateMachine::timeline_term_max`], which is not above the term of any batch that this check compares.
-    timeline_term: u64,
+    timeline_term: Term,
     /// See [`Self::expect`]. The default is no batch.
     expected: BatchDigest,
     contradiction: Option<Contradiction>,
@@ -73,14 +73,14 @@ pub struct DigestCheck {
 impl DigestCheck {
     /// Begins at this state. The log may contain its digest.
     pub fn new(machine: &StateMachine) -> Self {
-        let term = machine.last_term().0;
+        let term = machine.last_term();
         let mut check = Self {
             digests: vec![Default::default(); DIGESTS_MAX],
             term,
             // The first batch of a term ends all connections.
-            served_term: if machine.sessions().any(|session| session.connected) { term } else { 0 },
+            served_term: if machine.sessions().any(|session| session.connected) { term } else { Term(0) },
             timeline: machine.day().timeline,
-            timeline_term: machine.timeline_term_max().0,
+            timeline_term: machine.timeline_term_max(),
             expected: BatchDigest::default(),
             contradiction: None,
         };
@@ -93,8 +93,9 @@ impl DigestCheck {
     #[inline]
     pub fn handle_batch(&mut self, batch: &BatchView<'_>) -> LoggedDigest {
         let header = &batch.header;
-        if header.term != self.served_term && has_login(batch.body()) {
-            self.served_term = header.term;
+        let term = Term(header.term);
+        if term != self.served_term && has_login(batch.body()) {
+            self.served_term = term;
         }
         let index = header.digest_index;
         if index == 0 {
@@ -107,8 +108,8 @@ impl DigestCheck {
         if own.digest == header.digest && set == header.feature_set_version {
             return LoggedDigest::Same;
         }
-        if header.term == self.served_term {
-            self.contradict(header.term, index);
+        if term == self.served_term {
+            self.contradict(term, index);
         }
         LoggedDigest::Different(DigestMismatch {
             index,
@@ -123,7 +124,7 @@ impl DigestCheck {
     /// Retains the state machine's digest for later comparisons. Call it after each batch.
     #[inline]
     pub fn handle_applied(&mut self, machine: &StateMachine) {
-        let own = BatchDigest { term: machine.last_term().0, index: machine.last_index().0, digest: machine.digest() };
+        let own = BatchDigest { term: machine.last_term(), index: machine.last_index().0, digest: machine.digest() };
         self.digests[own.index as usize % DIGESTS_MAX] = (own, machine.features().set_version);
         if own.term != self.term {
             self.begin_term(machine);
@@ -151,13 +152,13 @@ impl DigestCheck {
 
     /// The term of the last applied batch, if a client has logged in during it.
     #[inline]
-    pub fn served_term(&self) -> Option<u64> {
+    pub fn served_term(&self) -> Option<Term> {
         (self.served_term == self.term).then_some(self.term)
     }
 
     #[cold]
     fn begin_term(&mut self, machine: &StateMachine) {
-        self.term = machine.last_term().0;
+        self.term = machine.last_term();
         let timeline = machine.day().timeline;
         if timeline != self.timeline {
             self.timeline = timeline;
@@ -168,7 +169,7 @@ impl DigestCheck {
     /// Records a contradiction. Only the first one of a term is kept: a quorum must confirm the state at its index, and
     /// the peers' confirmations always lag behind the newest batch.
     #[cold]
-    fn contradict(&mut self, term: u64, index: u64) {
+    fn contradict(&mut self, term: Term, index: u64) {
         if self.contradiction.is_none_or(|known| known.term < term) {
             self.contradiction = Some(Contradiction { term, index });
         }
@@ -203,49 +204,49 @@ impl ServedStatus {
     pub fn publish(&self, check: &DigestCheck) {
         if let Some(contradiction) = check.contradiction {
             self.contradicted_index.store(contradiction.index, Ordering::Relaxed);
-            self.contradicted_term.store(contradiction.term, Ordering::Release);
+            self.contradicted_term.store(contradiction.term.0, Ordering::Release);
         }
-        self.timeline_term.store(check.timeline_term, Ordering::Release);
-        self.served_term.store(check.served_term, Ordering::Release);
-        self.applied_term.store(check.term, Ordering::Release);
+        self.timeline_term.store(check.timeline_term.0, Ordering::Release);
+        self.served_term.store(check.served_term.0, Ordering::Release);
+        self.applied_term.store(check.term.0, Ordering::Release);
     }
 
     #[inline]
-    pub fn set_answered(&self, term: u64, index: u64) {
+    pub fn set_answered(&self, term: Term, index: u64) {
         self.answered_index.store(index, Ordering::Relaxed);
-        self.answered_term.store(term, Ordering::Release);
+        self.answered_term.store(term.0, Ordering::Release);
     }
 
     /// The term and index of the last batch that this process has applied as a leader with clients; zeros if there is
     /// none.
-    pub fn answered(&self) -> (u64, u64) {
-        (self.answered_term.load(Ordering::Acquire), self.answered_index.load(Ordering::Relaxed))
+    pub fn answered(&self) -> (Term, u64) {
+        (Term(self.answered_term.load(Ordering::Acquire)), self.answered_index.load(Ordering::Relaxed))
     }
 
     /// The term of the last applied batch.
-    pub fn applied_term(&self) -> u64 {
-        self.applied_term.load(Ordering::Acquire)
+    pub fn applied_term(&self) -> Term {
+        Term(self.applied_term.load(Ordering::Acquire))
     }
 
     /// The last term in which a client has logged in.
-    pub fn served_term(&self) -> u64 {
-        self.served_term.load(Ordering::Acquire)
+    pub fn served_term(&self) -> Term {
+        Term(self.served_term.load(Ordering::Acquire))
     }
 
     /// Whether a timeline has begun after `term`, which must not precede the snapshot that this process began with.
-    pub fn has_timeline_after(&self, term: u64) -> bool {
-        self.timeline_term.load(Ordering::Acquire) > term
+    pub fn has_timeline_after(&self, term: Term) -> bool {
+        Term(self.timeline_term.load(Ordering::Acquire)) > term
     }
 
     /// Whether the log has reached `term`, and it is certain that no timeline has begun in it or since.
-    pub fn has_reached_without_timeline(&self, term: u64) -> bool {
-        self.applied_term() >= term && self.timeline_term.load(Ordering::Acquire) < term
+    pub fn has_reached_without_timeline(&self, term: Term) -> bool {
+        self.applied_term() >= term && Term(self.timeline_term.load(Ordering::Acquire)) < term
     }
 
     /// See [`DigestCheck::contradiction`].
     pub fn contradiction(&self) -> Option<Contradiction> {
-        let term = self.contradicted_term.load(Ordering::Acquire);
+        let term = Term(self.contradicted_term.load(Ordering::Acquire));
         let index = self.contradicted_index.load(Ordering::Relaxed);
-        (term != 0 && !self.has_timeline_after(term)).then_some(Contradiction { term, index })
+        (term != Term(0) && !self.has_timeline_after(term)).then_some(Contradiction { term, index })
     }
 }

@@ -4,6 +4,7 @@
 //! clients were last served decides whether there was an outage. A standalone node has observed no
 //! other leader, so each of its starts follows an outage.
 
+use lockstep_record::Term;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// A longer time without service is an outage. Auctions that fell due during an outage must not
@@ -26,13 +27,13 @@ pub struct LeaderHistory {
 impl LeaderHistory {
     /// Only cluster consensus calls this. `term` is that of the known leader, possibly this node; 0
     /// = none.
-    pub fn set_leader_term(&self, term: u64) {
-        self.leader_term.store(term, Ordering::Relaxed);
+    pub fn set_leader_term(&self, term: Term) {
+        self.leader_term.store(term.0, Ordering::Relaxed);
     }
 
     /// Term of the known leader; 0 = none.
-    pub fn leader_term(&self) -> u64 {
-        self.leader_term.load(Ordering::Relaxed)
+    pub fn leader_term(&self) -> Term {
+        Term(self.leader_term.load(Ordering::Relaxed))
     }
 
     /// Records that a leader is serving clients now. Only the control thread calls this.

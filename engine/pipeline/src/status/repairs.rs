@@ -6,6 +6,7 @@
 use lockstep_journal::repair::FileName;
 use lockstep_journal::state_sync::{Chunk, ChunkPosition};
 use lockstep_net::Waker;
+use lockstep_record::Term;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
@@ -30,7 +31,7 @@ pub struct Reports {
 pub struct LostBatch {
     pub index: u64,
     /// The term of the last batch that both the log and the backup have; 0 if there is none.
-    pub common_term: u64,
+    pub common_term: Term,
 }
 
 /// A request for a chunk, to the connected peer with the lowest id from `node_min` on.

@@ -114,7 +114,7 @@ impl World {
                 continue;
             }
             let batches: Vec<_> = std::iter::from_fn(|| log.poll_committed(status.commit_index().0)).collect();
-            let leader_term = status.leader_history.leader_term();
+            let leader_term = status.leader_history.leader_term().0;
             let leading = status.leading();
             if self.is_in_doubt(at) {
                 continue;

@@ -2,6 +2,7 @@
 
 use super::client_interface::ClientInterface;
 use lockstep_cluster::BuildVersion;
+use lockstep_record::Term;
 use lockstep_record::command::ReportMember;
 
 /// Tracks whether the cluster serves clients, and which capability reports this leader has submitted.
@@ -9,7 +10,7 @@ use lockstep_record::command::ReportMember;
 pub struct ClusterMonitor {
     pub(crate) report: ReportMember,
     /// The last term in which clients were served, as of the last query.
-    pub(crate) served_term: u64,
+    pub(crate) served_term: Term,
     /// The memory that the capacities need, as of the last query.
     pub(crate) state_bytes: u64,
     /// Each node that has reported, and its release, as of the last query.
@@ -28,7 +29,7 @@ impl ClusterMonitor {
     pub fn new(report: ReportMember) -> Self {
         Self {
             report,
-            served_term: 0,
+            served_term: Term(0),
             state_bytes: 0,
             releases: Vec::new(),
             next_ns: 0,

@@ -4,6 +4,7 @@
 use crate::admin::context::CommandContext;
 use lockstep_cluster::BuildVersion;
 use lockstep_core::{MEMBERS_MAX, StateMachine, state_bytes_required};
+use lockstep_record::Term;
 use lockstep_runtime::agent::Now;
 use std::time::Duration;
 
@@ -22,9 +23,9 @@ impl CommandContext {
         let is_due = now_ns >= monitor.next_ns;
         if is_due {
             monitor.next_ns = now_ns + PERIOD.as_nanos() as u64;
-            let empty = (0, 0, Vec::with_capacity(MEMBERS_MAX));
+            let empty = (Term(0), 0, Vec::with_capacity(MEMBERS_MAX));
             let query = self.queries.ask(empty, |machine: &StateMachine, (served, bytes, releases)| {
-                *served = machine.leader_state().term.0;
+                *served = machine.leader_state().term;
                 *bytes = state_bytes_required(&machine.bounds(), &machine.risk_bounds());
                 let reported = machine.members().iter().filter(|it| it.since.sequence.0 != 0);
                 releases.extend(reported.map(|it| (it.report.node, BuildVersion(it.report.release))));
@@ -34,7 +35,7 @@ impl CommandContext {
             }
         }
         let leader_term = self.status.leader_history.leader_term();
-        if serves || (leader_term != 0 && leader_term == monitor.served_term) {
+        if serves || (leader_term != Term(0) && leader_term == monitor.served_term) {
             self.status.leader_history.set_served(now_ns);
         }
         self.status.set_disk_full(self.space.is_nearly_full());

@@ -14,8 +14,8 @@ use lockstep_admin_api::protocol::{
 use lockstep_config::AcknowledgementPolicy;
 use lockstep_core::{StateMachine, inspect};
 use lockstep_pipeline::queries;
-use lockstep_record::Kind;
 use lockstep_record::event::Refusal;
+use lockstep_record::{Kind, Term};
 use lockstep_runtime::counters::CounterId;
 use lockstep_runtime::{counters, event_log};
 use lockstep_storage::snapshot::SnapshotRequest;
@@ -273,7 +273,7 @@ impl CommandContext {
             partition: self.config.cluster.partition,
             data_directory: self.config.data.directory.display().to_string(),
             policy: self.policy_name().to_owned(),
-            term: summary.term,
+            term: summary.term.0,
             index: summary.index,
             sequence: summary.sequence,
             timestamp: summary.timestamp,
@@ -399,7 +399,7 @@ impl CommandContext {
 
 /// What `show_status` copies from the state in one query.
 struct Summary {
-    term: u64,
+    term: Term,
     index: u64,
     sequence: u64,
     timestamp: u64,
@@ -417,7 +417,7 @@ struct Summary {
 impl Summary {
     fn of(machine: &StateMachine) -> Self {
         Self {
-            term: machine.last_term().0,
+            term: machine.last_term(),
             index: machine.last_index().0,
             sequence: machine.last_sequence().0,
             timestamp: machine.last_timestamp().0,

@@ -214,7 +214,7 @@ impl CommandContext {
 
     /// The peer has authorised the request. `None` if this node does not lead the request's term.
     async fn execute_forwarded(&mut self, message: &AdminMessage) -> Option<Vec<u8>> {
-        if self.status.leading()?.0 != message.term {
+        if self.status.leading()? != message.term {
             return None;
         }
         let mut lines = message.bytes.splitn(2, |byte| *byte == b'\n');

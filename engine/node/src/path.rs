@@ -148,13 +148,13 @@ impl<S: Storage> OrderPath<S> {
         )
         .with_hold(log.hold)
         .with_digests(log.digests);
-        let is_forked = log.member.is_none() && log.tail.term < log.loss_term;
+        let is_forked = log.member.is_none() && Term(log.tail.term) < log.loss_term;
         let timeline = is_forked.then(|| lockstep_pipeline::timeline::start(&**platform));
         Ok(Self {
             sequencer: SequencerAgent::new(sequencer, leadership),
             journal: JournalAgent::new(writer, Arc::clone(&buffer), Arc::clone(&status), counters),
             consensus,
-            solo: Solo::new(Term(log.term), policy, committed).with_timeline(timeline),
+            solo: Solo::new(log.term, policy, committed).with_timeline(timeline),
             replica: log.member,
             engine,
             ends: PathEnds { ingress, operator, egress, depths, results: results_out, queries, status },

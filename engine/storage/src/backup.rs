@@ -45,7 +45,7 @@ pub enum LossHandler<S: Storage> {
     /// Consensus decides, and starts the term of the new timeline.
     Cluster(Arc<Status>),
     /// A single node starts a term only at its start, so it stores the loss term and stops.
-    SingleNode { hard_state: SharedHardState<S>, term: u64, loss_term: u64, stop: Arc<Stop> },
+    SingleNode { hard_state: SharedHardState<S>, term: Term, loss_term: Term, stop: Arc<Stop> },
 }
 
 /// Makes the term of a starting single node begin a timeline if its backup proves a loss. This saves the worker's
@@ -59,7 +59,7 @@ pub fn check_backup<S: Storage>(
     let Ok(Some(fork)) = find_fork(&log.storage, &log.meta, archive, log.committed.index) else {
         return Ok(());
     };
-    let is_covered = fork.common_term < log.loss_term;
+    let is_covered = Term(fork.common_term) < log.loss_term;
     if is_loss(&fork) && !is_covered {
         tracing::error!("archive: {}", describe_loss(&fork, archive));
         store_loss_term(hard_state, log.term)?;
@@ -87,8 +87,8 @@ fn describe_loss<S: Storage>(fork: &Fork, archive: &S) -> String {
     )
 }
 
-fn store_loss_term<S: Storage>(hard_state: &SharedHardState<S>, loss_term: u64) -> Result<(), Fatal> {
-    hard_state.update(|state| HardState { loss_term, ..state }).map_err(|e| storage_fatal(&e))
+fn store_loss_term<S: Storage>(hard_state: &SharedHardState<S>, loss_term: Term) -> Result<(), Fatal> {
+    hard_state.update(|state| HardState { loss_term: loss_term.0, ..state }).map_err(|e| storage_fatal(&e))
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -206,11 +206,11 @@ impl<S: Storage> BackupWorker<S> {
                 status.repairs.report_lost_batch(LostBatch { index: fork.header.index, common_term })
             }
             // A timeline that began after the fork already covers the loss.
-            LossHandler::SingleNode { loss_term, .. } if fork.common_term < *loss_term => {}
+            LossHandler::SingleNode { loss_term, .. } if common_term < *loss_term => {}
             LossHandler::SingleNode { hard_state, term, stop, .. } => {
                 let loss = describe_loss(fork, &self.archive);
                 let what = format!("{loss}. Start the node again: it begins a new timeline, with trading suspended");
-                match store_loss_term(hard_state, term + 1) {
+                match store_loss_term(hard_state, term.next()) {
                     Ok(()) => stop.request_with(Fatal::new(ExitCode::Io, what)),
                     Err(fatal) => stop.request_with(fatal),
                 }

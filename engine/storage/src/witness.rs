@@ -6,6 +6,7 @@ use lockstep_journal::directory::{Acknowledged, HardState, HardStateFile, Journa
 use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_journal::{LogBuffer, OpenError};
 use lockstep_pipeline::journal::open_fatal;
+use lockstep_record::Term;
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::fatal::Fatal;
 use lockstep_runtime::worker::{Wake, Worker};
@@ -45,8 +46,8 @@ pub struct WitnessWorker<S: Storage> {
 
 impl<S: Storage> WitnessWorker<S> {
     /// Call it before the first batch of `term`.
-    pub fn new(hard_state: SharedHardState<S>, buffer: Arc<LogBuffer>, term: u64) -> Self {
-        let stored = Acknowledged { term, index: buffer.published_index() };
+    pub fn new(hard_state: SharedHardState<S>, buffer: Arc<LogBuffer>, term: Term) -> Self {
+        let stored = Acknowledged { term: term.0, index: buffer.published_index() };
         Self { hard_state, buffer, stored, has_failed: false }
     }
 }

@@ -98,7 +98,7 @@ impl Agents {
         let clock = Arc::new(SimulatedMachine::new(1, BEGIN_NS, directory));
         let platform: SharedPlatform = clock.clone();
         let space = SpaceMonitor::new(&config, &log, streams.root(), false, &counters);
-        let election = Rc::new(Election { term: Cell::new(Term(log.term)), timeline: Cell::new(None) });
+        let election = Rc::new(Election { term: Cell::new(log.term), timeline: Cell::new(None) });
         let path = OrderPath::new(&config, machine, log, 2, Default::default(), &platform, &counters)?;
         let consensus = InstantCommit { election: Rc::clone(&election), committed: path.consensus.committed };
         let PathEnds { ingress, operator, mut egress, results, queries, status, .. } = path.ends;
@@ -180,7 +180,7 @@ impl Agents {
 
     /// Begins the next term, as after a failover.
     pub fn begin_term(&mut self, timeline: Option<StartTimeline>) -> Result<Term> {
-        let term = Term(self.election.term.get().0 + 1);
+        let term = self.election.term.get().next();
         self.election.term.set(term);
         self.election.timeline.set(timeline);
         self.settle()?;

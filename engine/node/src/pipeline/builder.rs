@@ -43,6 +43,7 @@ use lockstep_publisher::shared::Shared;
 use lockstep_publisher::snapshot_builder::SnapshotBuilder;
 use lockstep_publisher::store::FeedStore;
 use lockstep_raft::NodeId;
+use lockstep_record::Term;
 use lockstep_runtime::agent::{Agent, Stop};
 use lockstep_runtime::counters::Counters;
 use lockstep_runtime::event_log::Bucket;
@@ -207,8 +208,8 @@ impl<'a> Builder<'a> {
         log: &LogAccess<S>,
         archive: S,
         hard_state: Option<SharedHardState<S>>,
-        term: u64,
-        loss_term: u64,
+        term: Term,
+        loss_term: Term,
     ) {
         let handler = match hard_state {
             None => LossHandler::Cluster(Arc::clone(&self.status)),

@@ -36,8 +36,8 @@ use lockstep_pipeline::journal::{
 };
 use lockstep_pipeline::poison::Hold;
 use lockstep_pipeline::status::digests::{BatchDigest, DigestCheck};
-use lockstep_record::LogIndex;
 use lockstep_record::batch::BatchKind;
+use lockstep_record::{LogIndex, Term};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::platform::{SharedPlatform, Stopwatch, ThisMachine};
 pub use poison::{Unlogged, skip_while_stopped};
@@ -65,9 +65,9 @@ pub struct Recovered<S: Storage = DirectStorage> {
 #[derive(Debug)]
 pub struct OpenLog<S: Storage = DirectStorage> {
     /// Standalone: a new term that no earlier run has used. Cluster: this node's current term.
-    pub term: u64,
+    pub term: Term,
     /// See [`lockstep_journal::directory::HardState::loss_term`].
-    pub loss_term: u64,
+    pub loss_term: Term,
     /// The end of the log.
     pub tail: LogTail,
     /// The end of the committed batches, which are all applied. In a cluster, the batches from here
@@ -363,7 +363,7 @@ pub fn try_recover<S: Storage>(
     tracing::debug!(
         last_index = log.tail.index,
         commit_index = log.committed.index,
-        term = log.term,
+        term = log.term.0,
         "recovery: log opened"
     );
     report(&described(&log.buffer, config.journal.log_buffer_bytes));
@@ -535,11 +535,11 @@ fn open_log<S: Storage>(
         CommitMode::SingleNode => {
             // The term is on disk before it is used, so no two runs can seal batches in the same term.
             let term = journal.begin_term().map_err(|e| storage_fatal(&e))?;
-            (term, None)
+            (Term(term), None)
         }
         CommitMode::Cluster => {
             let member = member_log(journal, whole_history(journal, terms)?, members)?;
-            (member.hard_state.state().term, Some(member))
+            (Term(member.hard_state.state().term), Some(member))
         }
     };
     // In a cluster the follower, which is the first writer, sets the timeline.
@@ -547,7 +547,7 @@ fn open_log<S: Storage>(
     let appender = buffer.appender(timeline_id).map_err(|e| log_buffer_fatal(&e))?;
     Ok(OpenLog {
         term,
-        loss_term: journal.hard_state.state().loss_term,
+        loss_term: Term(journal.hard_state.state().loss_term),
         tail: journal.recovery.tail,
         committed: journal.recovery.committed,
         buffer,

@@ -192,7 +192,7 @@ impl<S: Storage> NodeRun<S> {
         }
         let seal = SealFields {
             kind: kind as u8,
-            term: log.term,
+            term: log.term.0,
             index: tail.index + 1,
             first_sequence: tail.next_sequence,
             timestamp: tail.timestamp + 1_000,

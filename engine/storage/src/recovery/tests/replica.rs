@@ -18,7 +18,7 @@ fn killed_with_an_uncommitted_end<S: Storage>(disk: S, is_on_disk: bool) -> (Mac
     if is_on_disk {
         node.drain();
     }
-    let term = node.recovered.log.term;
+    let term = node.recovered.log.term.0;
     let tail = *node.recovered.log.appender.tail();
     node.kill();
     machine.commit_mode = CommitMode::Cluster;
@@ -46,7 +46,7 @@ fn replica_applies_only_committed_batches() {
         let log = &mut recovered.log;
         assert_eq!((log.committed, log.tail), (end.committed, end.tail));
         let member = log.member.as_mut().unwrap();
-        assert_eq!(log.term, end.term, "recovery must not begin a term");
+        assert_eq!(log.term.0, end.term, "recovery must not begin a term");
         assert_eq!(member.terms, [(1, end.term)]);
         // Consensus reads the remaining batches at once; the engine reads them once they are
         // committed.
@@ -141,7 +141,7 @@ fn replica_recovers_terms_of_whole_journal() {
         let is_long = expected.len() % 2 == 0;
         node.reserved = if is_long { 40_000 } else { 0 };
         node.trade(if is_long { 4_200 } else { 60 });
-        expected.push((first, node.recovered.log.term));
+        expected.push((first, node.recovered.log.term.0));
         node.stop();
     }
     let journal = machine.disk.open_directory(JOURNAL_DIRECTORY).unwrap();

@@ -23,7 +23,7 @@ fn write_batch_at(directory: &VenueDir, timestamp: u64) {
     log.appender.begin(0).expect("capacity");
     let published = log.appender.seal(&SealFields {
         kind: BatchKind::Commands as u8,
-        term: log.term,
+        term: log.term.0,
         index: tail.index + 1,
         first_sequence: tail.next_sequence,
         timestamp,

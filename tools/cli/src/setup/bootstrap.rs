@@ -63,7 +63,7 @@ pub fn write(
         hosts => hosts.to_vec(),
     };
     let peer_hosts = members.iter().map(|it| Endpoint::of(&it.address).ip());
-    let site = Site::new(peer_hosts.chain(gateway_hosts.iter().map(Endpoint::ip)), template.is_service())?;
+    let site = Site::new(peer_hosts.chain(gateway_hosts.iter().map(Endpoint::ip)), system::is_service_file(template))?;
     let has_monitoring = site.as_ref().is_some_and(Site::has_monitoring);
     let nodes = plan(arguments, template, &members, site.as_ref(), parent)?;
     let is_service = nodes.iter().all(|node| system::is_service(&node.config));

@@ -1,7 +1,7 @@
 //! Edits a configuration file, and keeps its comments and all other settings.
 
 use super::host::{CLIENT_PORT, FEED_PORTS, MONITOR_PORTS, bound};
-use super::{io_fatal, refused, system};
+use super::{io_fatal, refused};
 use lockstep_config::{ClusterNode, Config, MonitorConfig};
 use lockstep_runtime::fatal::Fatal;
 use std::fmt;
@@ -64,11 +64,6 @@ impl NodeFile {
             .map_err(|why| refused(format_args!("the configuration would be invalid: {why}")))
     }
 
-    /// Whether this is the configuration of the packaged service.
-    pub fn is_service(&self) -> bool {
-        self.0.get("admin").and_then(|admin| admin.get("socket")?.as_str()) == Some(system::SOCKET)
-    }
-
     /// The port of `network.listen`, or the default.
     pub fn client_port(&self) -> u16 {
         let port = self.address("network", "listen").map(|address| address.port());
@@ -76,7 +71,11 @@ impl NodeFile {
     }
 
     fn address(&self, section: &str, key: &str) -> Option<SocketAddr> {
-        self.0.get(section)?.get(key)?.as_str()?.parse().ok()
+        self.text(section, key)?.parse().ok()
+    }
+
+    pub fn text(&self, section: &str, key: &str) -> Option<&str> {
+        self.0.get(section)?.get(key)?.as_str()
     }
 
     pub fn set(&mut self, section: &str, key: &str, value: impl Into<Value>) {

@@ -21,8 +21,9 @@ pub const FIX_CONFIG: &str = FIX_PATHS[1];
 pub const FIX_STATE: &str = "/var/lib/lockstep-fix/fix.state";
 /// The directory of the trading API's files, which the feed's service reads if they exist.
 pub const FEED_DIRECTORY: &str = "/etc/lockstep-feed";
+const DATA: &str = "/var/lib/lockstep";
 /// Outside the data directory, which only the node's user may enter.
-pub const SOCKET: &str = "/run/lockstep/admin.sock";
+const SOCKET: &str = "/run/lockstep/admin.sock";
 
 /// The commands that follow `init --system`.
 pub const NEXT: &str = "  sudo -u lockstep lockstep format    # creates the journal, once\n  \
@@ -57,7 +58,11 @@ pub const INSTALL_GATEWAY: &str = "  sudo install -g lockstep-gateway -m 640 gat
     rm gateway.toml gateway.key fix.toml\n  sudo systemctl enable --now lockstep-gateway lockstep-gateway-monitor\n";
 
 pub fn configure(file: &mut NodeFile) {
-    file.set("data", "directory", "/var/lib/lockstep");
+    file.set("data", "directory", DATA);
+    // A relative path would be below /etc, which the service cannot write.
+    if let Some(archive) = file.text("archive", "directory").map(|path| Path::new(DATA).join(path)) {
+        file.set("archive", "directory", &*archive.to_string_lossy());
+    }
     file.set("admin", "socket", SOCKET);
     file.set("admin", "view_groups", Array::from_iter(["lockstep"]));
     let operators = Array::from_iter(["lockstep-admin"]);
@@ -69,6 +74,11 @@ pub fn is_service(config: &Config) -> bool {
     config.admin.socket.as_deref() == Some(Path::new(SOCKET))
 }
 
+/// [`is_service`] for a file that is not complete yet.
+pub fn is_service_file(file: &NodeFile) -> bool {
+    file.text("admin", "socket") == Some(SOCKET)
+}
+
 /// Lets a file's group read it, durably. The monitor and the operators find the node through its configuration.
 pub fn share(path: &Path) -> Result<(), Fatal> {
     let shared = fs::set_permissions(path, Permissions::from_mode(0o640)).and_then(|()| sync(path));
@@ -77,7 +87,19 @@ pub fn share(path: &Path) -> Result<(), Fatal> {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
     use lockstep_runtime::fatal::ExitCode;
+
+    /// Regression: the 24/7 preset had its archive in /etc/lockstep, and the service exited with 13 at its first start.
+    #[test]
+    fn the_service_can_write_its_archive() {
+        for (chosen, expected) in [("archive", "/var/lib/lockstep/archive"), ("/mnt/backup", "/mnt/backup")] {
+            let text = format!("[network]\nlisten = '127.0.0.1:1'\n[archive]\ndirectory = '{chosen}'");
+            let mut file = NodeFile::parse(&text).unwrap();
+            configure(&mut file);
+            assert_eq!(file.config().unwrap().located(CONFIG.as_ref()).archive.directory, Some(expected.into()));
+        }
+    }
 
     #[test]
     fn the_unit_restarts_after_every_exit_code_that_needs_no_operator() {

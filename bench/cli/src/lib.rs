@@ -2,7 +2,7 @@
 //! only developers need are in `bench/dev`.
 //!
 //! **Invariant:** nothing here runs once per message, because this crate is optimised for size (decision 0106). Such
-//! loops belong in `bench/suite`.
+//! loops belong in `bench/load`.
 
 pub mod args;
 mod failover;

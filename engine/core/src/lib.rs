@@ -75,7 +75,7 @@
 #![no_std]
 #![forbid(unsafe_code)]
 #![deny(clippy::float_arithmetic, clippy::ref_as_ptr)]
-// Only the crate in `engine/core/future` has this feature.
+// Only the crate in `engine/core/next-release` has this feature.
 #![allow(unexpected_cfgs)]
 
 extern crate alloc;

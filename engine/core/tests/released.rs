@@ -101,7 +101,7 @@ fn released_days_activate_every_feature() {
         _ => None,
     };
     let numbers: BTreeSet<_> = batches.flat_map(|(_, records)| records.commands()).filter_map(activated).collect();
-    // Release 99 is the trial release of `engine/core/future`.
+    // Release 99 is the trial release of `engine/core/next-release`.
     let released = REGISTRY.iter().filter(|feature| !feature.release.starts_with("99."));
     let lacking: Vec<_> = released.filter(|it| !numbers.contains(&it.number)).map(|it| it.name).collect();
     assert!(lacking.is_empty(), "no day activates {lacking:?}");

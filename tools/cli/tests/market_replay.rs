@@ -7,8 +7,6 @@
 use clap::Parser;
 use lockstep_bench::runner::Verdict;
 use lockstep_core::{Capacity, StateMachine};
-use lockstep_harness::child::{Running, WithDeadline};
-use lockstep_harness::time_zone::noon_zone;
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
@@ -17,6 +15,8 @@ use lockstep_runtime::process::signals;
 use lockstep_storage::replay::Replayer;
 use lockstep_test_support::sized;
 use lockstep_test_venues::test_data;
+use lockstep_venue_runner::child::{Running, WithDeadline};
+use lockstep_venue_runner::time_zone::noon_zone;
 use std::path::Path;
 use std::process::Command;
 

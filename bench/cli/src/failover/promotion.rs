@@ -4,7 +4,7 @@
 use super::{CALM_MS, Run, TIMEOUT};
 use anyhow::{Result, bail};
 use lockstep_bench::runner::file_error;
-use lockstep_harness::standby;
+use lockstep_venue_runner::standby;
 use std::time::{Duration, Instant};
 
 /// Long enough for in-flight responses to arrive.

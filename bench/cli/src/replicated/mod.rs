@@ -7,7 +7,7 @@
 //! report      ratios, their validity, and the time per stage
 //! text        the summary and the details
 //! ```
-//! `bench/suite` has the baseline and the feed's subscriber.
+//! `bench/load` has the baseline and the feed's subscriber.
 //! The nodes keep running while the baseline is measured, because suspending them would cause an election.
 
 mod counts;

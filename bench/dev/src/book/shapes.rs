@@ -5,8 +5,8 @@
 use crate::workload::generate::{Away, Generator, Path, StreamShape, generate_shape};
 use crate::workload::record::{Operation, TradeHash, WorkRecord};
 use lockstep_core::book::BookCapacity;
-use lockstep_harness::random::Random;
 use lockstep_record::Side;
+use lockstep_venue_runner::random::Random;
 
 /// A stream and its expected result.
 #[derive(Clone, Debug)]

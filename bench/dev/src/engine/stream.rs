@@ -10,7 +10,6 @@ use super::EngineArgs;
 use crate::workload::generate::{Generator, StreamShape};
 use crate::workload::record::{Operation, WorkRecord};
 use lockstep_core::{ApplyError, Capacity, Feature, StateMachine};
-use lockstep_harness::random::Random;
 use lockstep_record::Side;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::codes::scope;
@@ -24,6 +23,7 @@ use lockstep_record::{
     Amount, BatchInfo, Body, ConnectionEpoch, Currency, Direction, FirmId, Funding, LogIndex, PartTag, Policy,
     RECORD_LENGTH_MAX, RecordWriter, Sequence, SessionId, Source, Term, Timestamp, TransferTerms,
 };
+use lockstep_venue_runner::random::Random;
 
 const MIDNIGHT: u64 = 1_767_312_000_000_000_000;
 const BEGIN: u64 = MIDNIGHT + 34_200_000_000_000;

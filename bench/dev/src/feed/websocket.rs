@@ -17,7 +17,7 @@ use lockstep_bench::measure::setting::Setting;
 use lockstep_bench::measure::thread::join;
 use lockstep_bench::runner::table::latency_table;
 use lockstep_bench::runner::{Report, Target, progress};
-use lockstep_harness::child::WithDeadline;
+use lockstep_venue_runner::child::WithDeadline;
 use serde::Serialize;
 use std::io::{self, Read, Write};
 use std::net::TcpStream;

@@ -14,7 +14,7 @@ use lockstep_bench::preset::{HIGH_RATE_LIMIT, Load, Preset, SELF_TRADES};
 use lockstep_bench::runner::options::DirArgs;
 use lockstep_bench::runner::table::{cells, list, report_table};
 use lockstep_bench::runner::{Report, Target, file_error, progress};
-use lockstep_harness::child::WithDeadline;
+use lockstep_venue_runner::child::WithDeadline;
 use serde::Serialize;
 use std::path::Path;
 use std::process::Command;

@@ -2,8 +2,8 @@
 //!
 //! It is deliberately simple, and never matches orders.
 
-use lockstep_harness::model::is_better;
 use lockstep_record::Side;
+use lockstep_venue_runner::model::is_better;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
 /// One live order.

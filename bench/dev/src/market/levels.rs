@@ -4,8 +4,8 @@
 //! view. It cannot be predicted, so it is never compared.
 
 use super::message::{EventKind, Message};
-use lockstep_harness::model::is_better;
 use lockstep_record::Side;
+use lockstep_venue_runner::model::is_better;
 
 /// One price level.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

@@ -1,8 +1,8 @@
 //! Runs a cluster on this host, for tests: one process and one directory per node.
 
 use crate::venue::{self, VenueDir, VenueOptions};
-use lockstep_harness::process::{Ended, VenueError, VenueProcess, free_addresses};
 use lockstep_runtime::counters::{CounterId, read_counter};
+use lockstep_venue_runner::process::{Ended, VenueError, VenueProcess, free_addresses};
 use std::fs;
 use std::io::{self, Write};
 use std::net::SocketAddr;

@@ -3,8 +3,8 @@
 use crate::cluster::{Cluster, write_key};
 use crate::venue::VenueDir;
 use lockstep_config::GatewayConfig;
-use lockstep_harness::process::{START_MAX, VenueError, VenueProcess, free_addresses};
 use lockstep_runtime::counters::{CounterId, read_counter};
+use lockstep_venue_runner::process::{START_MAX, VenueError, VenueProcess, free_addresses};
 use std::fmt::Display;
 use std::fs;
 use std::io;

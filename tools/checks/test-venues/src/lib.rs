@@ -1,6 +1,6 @@
 //! Small venues, clusters and gateways for the process tests, and the paths of test data.
 //!
-//! No binary contains this crate. Benches and demos start from the preset (`bench/suite/src/preset.rs`).
+//! No binary contains this crate. Benches and demos start from the preset (`bench/load/src/preset.rs`).
 
 pub mod cluster;
 pub mod gateway;

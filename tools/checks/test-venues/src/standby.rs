@@ -3,8 +3,8 @@
 use crate::cluster::Cluster;
 use lockstep_admin_api::client::AdminClient;
 use lockstep_admin_api::protocol::ChangeState;
-use lockstep_harness::standby::{StandbyError, add_until};
 use lockstep_runtime::counters::CounterId;
+use lockstep_venue_runner::standby::{StandbyError, add_until};
 use std::time::{Duration, Instant};
 
 const TIMEOUT: Duration = Duration::from_secs(60);

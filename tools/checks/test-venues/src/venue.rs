@@ -2,12 +2,12 @@
 
 use lockstep_client::request::symbol;
 use lockstep_config::{HashCost, hash_password};
-use lockstep_harness::child::WithDeadline;
-use lockstep_harness::flow::{Flow, FlowError, Instrument};
-use lockstep_harness::model::options::SymbolOptions;
-use lockstep_harness::process::{VenueError, VenueProcess, file_error};
-use lockstep_harness::time_zone::noon_zone;
 use lockstep_runtime::counters::counters_path;
+use lockstep_venue_runner::child::WithDeadline;
+use lockstep_venue_runner::flow::{Flow, FlowError, Instrument};
+use lockstep_venue_runner::model::options::SymbolOptions;
+use lockstep_venue_runner::process::{VenueError, VenueProcess, file_error};
+use lockstep_venue_runner::time_zone::noon_zone;
 use lockstep_wire::soup::{CredentialError, Login, Password};
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};

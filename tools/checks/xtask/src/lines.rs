@@ -48,7 +48,8 @@ fn count(sh: &Shell, revision: &str) -> Result<Counts> {
 
 /// These rules must also hold for the directories of earlier releases.
 fn kind(path: &str) -> usize {
-    let is_support = ["engine/sim/", "tools/checks/", "/testkit", "bench/harness/", "/examples/"];
+    let is_support =
+        ["engine/sim/", "tools/checks/", "/testkit", "bench/harness/", "bench/venue-runner/", "/examples/"];
     if path.contains("/tests/") || path.ends_with("tests.rs") {
         TEST
     } else if is_support.iter().any(|part| path.contains(part)) {
@@ -93,8 +94,8 @@ mod tests {
     fn paths_of_both_layouts_have_the_same_kind() {
         for (paths, expected) in [
             (["tools/src/main.rs", "tools/cli/src/main.rs"], PRODUCT),
-            (["bench/tests/a.rs", "bench/suite/src/book/tests.rs"], TEST),
-            (["bench/src/lib.rs", "bench/suite/src/lib.rs"], BENCH),
+            (["bench/tests/a.rs", "bench/load/src/book/tests.rs"], TEST),
+            (["bench/src/lib.rs", "bench/load/src/lib.rs"], BENCH),
             (["tools/testkit/src/lib.rs", "tools/checks/test-venues/src/lib.rs"], SUPPORT),
         ] {
             assert_eq!(paths.map(kind), [expected; 2], "{paths:?}");

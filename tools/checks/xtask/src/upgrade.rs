@@ -11,7 +11,7 @@ use xshell::{Shell, cmd};
 
 const RELEASES: &str = include_str!("../releases.txt");
 /// Enables the feature `future` of the state machine, and adds an admin command for its record.
-const TRIAL_PATCH: &str = "engine/core/future/trial.patch";
+const TRIAL_PATCH: &str = "engine/core/next-release/trial.patch";
 
 pub fn ci(sh: &Shell) -> Result<()> {
     previous_minor_release(RELEASES, env!("CARGO_PKG_VERSION"))?;

@@ -4,9 +4,9 @@
 use super::output::{log_line, print_line};
 use super::{DemoArguments, DemoError, SESSIONS, TIMEOUT, adapt, prepare_flow, stop, verify_sessions, verify_streams};
 use lockstep_bench::preset::Preset;
-use lockstep_harness::audit;
-use lockstep_harness::flow::Flow;
 use lockstep_runtime::counters::CounterId;
+use lockstep_venue_runner::audit;
+use lockstep_venue_runner::flow::Flow;
 use std::path::Path;
 use std::time::Duration;
 

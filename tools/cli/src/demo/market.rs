@@ -4,10 +4,10 @@
 
 use lockstep_client::request::{TimeInForce, symbol};
 use lockstep_client::{NewOrder, Price, RequestError, SendError, Side, TraderLimits, Traders};
-use lockstep_harness::flow::FlowError;
-use lockstep_harness::random::Random;
 use lockstep_net::{EpollDriver, Limits};
 use lockstep_record::Quantity;
+use lockstep_venue_runner::flow::FlowError;
+use lockstep_venue_runner::random::Random;
 use lockstep_wire::soup::Login;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

@@ -2,8 +2,8 @@
 //!
 //! Errors of the screen and of the log are ignored, because they say nothing about the venue.
 
-use lockstep_harness::flow::Totals;
 use lockstep_runtime::notation::Table;
+use lockstep_venue_runner::flow::Totals;
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;

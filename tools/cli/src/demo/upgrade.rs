@@ -8,8 +8,8 @@ mod operator;
 use super::cluster::{ClusterDemo, NODES};
 use super::output::{log_line, print_line};
 use super::{BUILD_NOTE, DemoArguments, DemoError, SESSIONS, TIMEOUT};
-use lockstep_harness::flow::{FlowError, OrderCounts};
-use lockstep_harness::process::VenueError;
+use lockstep_venue_runner::flow::{FlowError, OrderCounts};
+use lockstep_venue_runner::process::VenueError;
 use operator::{Host, NewBinary, Operator, RATE_PER_S, RETRY_INTERVAL};
 use std::path::Path;
 

@@ -53,9 +53,9 @@ const CRATES: &[Crate] = &[
     ("engine/node",              "lockstep-node",            "*"),
     ("engine/gateway-process",   "lockstep-gateway-process", "*"),
     ("engine/sim",               "lockstep-sim",             "*"),
-    ("bench/harness",            "lockstep-harness",         "*"),
+    ("bench/venue-runner",       "lockstep-venue-runner",    "*"),
     ("tools/checks/test-venues", "lockstep-test-venues",     "*"),
-    ("bench/suite",              "lockstep-bench",           "*"),
+    ("bench/load",               "lockstep-bench",           "*"),
     ("bench/cli",                "lockstep-bench-cli",       "*"),
     ("bench/dev",                "lockstep-dev",             "*"),
     ("tools/servers/common",     "lockstep-server-common",   "record wire runtime"),
@@ -68,7 +68,7 @@ const CRATES: &[Crate] = &[
     ("tools/checks/fuzz",        "lockstep-fuzz",            "*"),
     ("tools/checks/xtask",       "xtask",                    ""),
     // Last, so that nothing may depend on it.
-    ("engine/core/future",       "lockstep-core-future",     "prefetch rule random record core testkit-core"),
+    ("engine/core/next-release", "lockstep-core-next-release", "prefetch rule random record core testkit-core"),
 ];
 
 /// The tests of the `Driver` interface also run on the drivers with kernel bypass, and the core's tests use their
@@ -77,7 +77,7 @@ const UPWARD_IN_TESTS: [(&str, &str); 2] =
     [("lockstep-net", "lockstep-xdp"), ("lockstep-core", "lockstep-testkit-core")];
 
 /// They have no `src`: one is the core's source again, the other its test support.
-const TEST_ONLY: [&str; 2] = ["engine/core/future", "engine/core/tests/common"];
+const TEST_ONLY: [&str; 2] = ["engine/core/next-release", "engine/core/tests/common"];
 
 fn manifest(directory: &str) -> toml::Table {
     let path = root().join(directory).join("Cargo.toml");
@@ -293,7 +293,7 @@ fn every_test_file_belongs_to_a_test_binary() {
 fn no_manifest_hides_a_test() {
     let mut checked = 0;
     // The tests in the source of `future` run in `lockstep-core`.
-    for (directory, ..) in members().into_iter().filter(|row| row.0 != "engine/core/future") {
+    for (directory, ..) in members().into_iter().filter(|row| row.0 != "engine/core/next-release") {
         let manifest = manifest(directory);
         let is_off = |key: &str| manifest.get("lib").and_then(|lib| lib.get(key)?.as_bool()) == Some(false);
         let source = if TEST_ONLY.contains(directory) { directory.to_string() } else { format!("{directory}/src") };
@@ -447,7 +447,7 @@ fn the_core_is_pure() {
 /// The simulator must test the same code that ships. So no crate may be compiled differently for the simulator.
 ///
 /// `cfg(feature = "future")` is allowed in the state machine: lockstep-core has no such feature, so it is never on
-/// there. Only lockstep-core-future has it, the same source as a later release, on which nothing but its own tests
+/// there. Only lockstep-core-next-release has it, the same source as a later release, on which nothing but its own tests
 /// depends.
 ///
 /// The runtime's feature `schema` may only implement `JsonSchema`, which no shipped code calls.
@@ -488,7 +488,7 @@ fn no_crate_is_built_differently_for_the_simulator() {
 const UNSAFE_MODULES: &[&str] = &[
     "bench/dev/src/ticks.rs",
     "bench/dev/src/wire/tap.rs",
-    "bench/suite/src/measure/system_calls.rs",
+    "bench/load/src/measure/system_calls.rs",
     "engine/prefetch/src/lib.rs",
     "engine/runtime/src/allocation/mod.rs",
     "engine/runtime/src/counters/mapping.rs",

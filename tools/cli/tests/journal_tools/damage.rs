@@ -248,7 +248,7 @@ fn a_batch_out_of_order_breaks_the_log() {
 fn any_damaged_byte_is_detected() {
     let fixture = stopped();
     let batches = fixture.batches();
-    let mut random = lockstep_harness::random::Random::new(5);
+    let mut random = lockstep_venue_runner::random::Random::new(5);
     let mut damaged = 0;
     for _ in 0..60 {
         let at = batches[random.below(batches.len() as u64) as usize];

@@ -1,8 +1,8 @@
 //! `journal inspect`: identity, segments, records and filters.
 
 use crate::support::fixture::{ClosedJournal, begin, fingerprint, run_on, stopped};
-use lockstep_harness::child::Running;
 use lockstep_record::event::NullSink;
+use lockstep_venue_runner::child::Running;
 use serde_json::Value;
 use std::collections::HashSet;
 use std::process::{Command, Stdio};

@@ -4,7 +4,7 @@
 //! full disk was lost, with exit code 0.
 
 use crate::support::fixture::stopped;
-use lockstep_harness::child::{Running, WithDeadline};
+use lockstep_venue_runner::child::{Running, WithDeadline};
 use std::fs::{self, OpenOptions};
 use std::process::{Command, Output, Stdio};
 use tempfile::TempDir;

@@ -106,7 +106,7 @@ fn a_newer_format_has_its_own_code() {
 /// Files with segment names and random content give a finding, never a crash.
 #[test]
 fn garbage_files_are_reported_without_a_crash() {
-    let mut random = lockstep_harness::random::Random::new(9);
+    let mut random = lockstep_venue_runner::random::Random::new(9);
     for length in [0, 1, 4095, 4096, 5000, 70_000] {
         let fixture = stopped();
         let garbage: Vec<u8> = (0..length).map(|_| random.next() as u8).collect();

@@ -5,7 +5,7 @@ use crate::support::process::binary;
 use crate::support::wait::wait_until;
 use clap::Parser;
 use lockstep_bench::runner::Verdict;
-use lockstep_harness::child::WithDeadline;
+use lockstep_venue_runner::child::WithDeadline;
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::{Value, json};
 use std::os::unix::process::CommandExt;

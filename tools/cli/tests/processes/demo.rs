@@ -2,9 +2,9 @@
 
 use crate::support::process::run;
 use crate::support::wait::wait_until;
-use lockstep_harness::child::WithDeadline;
 use lockstep_journal::log_buffer;
 use lockstep_runtime::counters::{CountersView, counters_path};
+use lockstep_venue_runner::child::WithDeadline;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 

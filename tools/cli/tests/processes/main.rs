@@ -17,5 +17,5 @@ mod support;
 mod tutorial;
 mod upgrades;
 
-use lockstep_harness::{audit, flow};
 use lockstep_test_venues::{cluster, venue};
+use lockstep_venue_runner::{audit, flow};

@@ -309,7 +309,7 @@ const ENTRIES: &[Feature] = &[
     Feature { name: "order_rule_2", ..named_rule_slot(FeatureId::OrderRule2) },
     Feature { name: "order_rule_3", ..named_rule_slot(FeatureId::OrderRule3) },
     Feature { name: "order_rule_4", ..named_rule_slot(FeatureId::OrderRule4) },
-    // No release has it: see `engine/core/future`.
+    // No release has it: see `engine/core/next-release`.
     #[cfg(feature = "future")]
     Feature {
         name: "orders_max",

@@ -6,10 +6,10 @@
 use crate::demo::DemoError;
 use crate::demo::cluster::ClusterDemo;
 use crate::demo::output::{Progress, log_line};
-use lockstep_harness::child::WithDeadline;
-use lockstep_harness::flow::Response;
-use lockstep_harness::process::VenueError;
 use lockstep_runtime::process::signals;
+use lockstep_venue_runner::child::WithDeadline;
+use lockstep_venue_runner::flow::Response;
+use lockstep_venue_runner::process::VenueError;
 use std::fs::{self, File, Permissions};
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;

@@ -8,7 +8,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use lockstep_fix::message::Frame;
 use lockstep_fix::testing::{Received, encode_from};
 use lockstep_fix::time::{Now, format_timestamp};
-use lockstep_harness::process::VenueProcess;
+use lockstep_venue_runner::process::VenueProcess;
 use lockstep_web::trading::Key;
 use serde_json::Value;
 use std::ffi::OsStr;

@@ -5,7 +5,6 @@
 
 use crate::support::fixture::{OpenJournal, begin};
 use lockstep_bench::replay::builder::Records;
-use lockstep_harness::random::Random;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::{
     CancelOrder, DayClose, DayOpen, DayRoll, DefineSession, Disconnect, DisconnectReason, EnterOrder, Login,
@@ -13,6 +12,7 @@ use lockstep_record::command::{
 };
 use lockstep_record::event::EventSink;
 use lockstep_record::{Body, ConnectionEpoch, Gateway, GatewayLogin, PartTag, Policy, RecordWriter, SessionId, Source};
+use lockstep_venue_runner::random::Random;
 
 pub const FIRST_DAY: u32 = 20_260_102;
 pub const SECOND_DAY: u32 = 20_260_103;

@@ -10,7 +10,7 @@ use crate::venue::VenueDir;
 use lockstep_admin_api::client::AdminClient;
 use lockstep_admin_api::protocol::{Command, ExportedDefinition, Request};
 use lockstep_config::{HashCost, hash_password};
-use lockstep_harness::process::VenueProcess;
+use lockstep_venue_runner::process::VenueProcess;
 use lockstep_wire::soup::{Login, Password};
 use std::net::SocketAddr;
 

@@ -6,7 +6,7 @@ use crate::support::fixture::{Fixture, stop_cleanly};
 use crate::support::guides::blocks;
 use crate::support::process::{shell, succeed};
 use crate::support::snapshots::take;
-use lockstep_harness::child::WithDeadline;
+use lockstep_venue_runner::child::WithDeadline;
 use std::fs;
 use std::path::Path;
 use std::process::Command;

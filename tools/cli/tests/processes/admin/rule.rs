@@ -4,7 +4,7 @@ use crate::support::fixture::{Fixture, plan, stop_cleanly};
 use crate::support::guides::{blocks, run_page};
 use crate::support::process::{shell, succeed};
 use crate::support::wait::wait_until;
-use lockstep_harness::child::WithDeadline;
+use lockstep_venue_runner::child::WithDeadline;
 use serde_json::{Value, json};
 use std::path::Path;
 

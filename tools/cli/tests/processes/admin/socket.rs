@@ -7,7 +7,7 @@ use crate::support::raw::{Raw, Witness, bid};
 use crate::venue::{VenueDir, VenueOptions};
 use lockstep_admin_api::client::AdminClient;
 use lockstep_admin_api::protocol::{Command, InstrumentView, ShowOrders};
-use lockstep_harness::child::WithDeadline;
+use lockstep_venue_runner::child::WithDeadline;
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;

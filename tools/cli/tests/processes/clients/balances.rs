@@ -2,7 +2,7 @@
 //! copy and reference data.
 
 use crate::support::guides::{free_port, run_as_written};
-use lockstep_harness::child::WithDeadline;
+use lockstep_venue_runner::child::WithDeadline;
 use std::process::Command;
 
 const SCRIPT: &str = r#"

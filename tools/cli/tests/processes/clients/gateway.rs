@@ -10,12 +10,12 @@ use crate::support::process::binary;
 use crate::support::raw::{Raw, bid, cancel, gtc};
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::{VenueDir, VenueOptions};
-use lockstep_harness::child::WithDeadline;
-use lockstep_harness::process::{VenueProcess, free_addresses};
 use lockstep_record::ResumeRefusal;
 use lockstep_runtime::counters::CounterId;
 use lockstep_test_venues::gateway::GatewayDir;
 use lockstep_test_venues::standby;
+use lockstep_venue_runner::child::WithDeadline;
+use lockstep_venue_runner::process::{VenueProcess, free_addresses};
 use lockstep_wire::soup::CLIENT_HEARTBEAT;
 use std::process::Command;
 use std::thread;
@@ -96,7 +96,7 @@ fn a_client_stays_connected_through_a_kill_a_freeze_a_transfer_and_a_site_switch
     client.through(|| {
         let at = add_standby(&mut cluster, &gateway);
         let mut operator = standby::operator(&cluster, await_leader(&cluster)).expect("the admin socket");
-        let switch = || drop(lockstep_harness::standby::switch(&mut operator, at as u64 + 1).expect("a switch"));
+        let switch = || drop(lockstep_venue_runner::standby::switch(&mut operator, at as u64 + 1).expect("a switch"));
         assert_eq!(resumed_after(&gateway, switch), at);
     });
     assert_eq!(gateway.counter(CounterId::GatewayLoginsAccepted), 1);
@@ -250,7 +250,7 @@ fn a_forced_promotion_disconnects_with_its_reason() {
     let mut operator = standby::operator(&cluster, at).expect("the admin socket");
     wait_until("the promotion", || {
         client.raw.try_send(&CLIENT_HEARTBEAT);
-        lockstep_harness::standby::promote(&mut operator).expect("a response").is_some()
+        lockstep_venue_runner::standby::promote(&mut operator).expect("a response").is_some()
     });
     let text = client.debug_text();
     assert!(text.contains(ResumeRefusal::TimelineChanged.text()), "{text}");

@@ -5,8 +5,8 @@ use crate::support::fixture::{Fixture, plan, stop_cleanly};
 use crate::support::raw::{Packet, Raw, Witness, bid, login_packet};
 use crate::support::wait::wait_until;
 use crate::venue::VenueOptions;
-use lockstep_harness::process::VenueProcess;
 use lockstep_runtime::counters::CounterId;
+use lockstep_venue_runner::process::VenueProcess;
 use lockstep_wire::soup::{CLIENT_HEARTBEAT, Login};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 

@@ -7,7 +7,7 @@ use crate::support::process::{shell, succeed};
 use crate::support::wait::wait_until;
 use lockstep_client::{Login, Traders};
 use lockstep_fix::testing::Client;
-use lockstep_harness::child::WithDeadline;
+use lockstep_venue_runner::child::WithDeadline;
 use std::process::Command;
 
 const PYTHON: &str = r#"

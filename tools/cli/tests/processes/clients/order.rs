@@ -4,7 +4,7 @@ use crate::support::cluster::cluster_settings;
 use crate::support::fixture::init_settings;
 use crate::support::guides::{blocks, free_port, run_as_written};
 use crate::support::process::{shell, succeed};
-use lockstep_harness::process::free_addresses;
+use lockstep_venue_runner::process::free_addresses;
 use parquet::file::reader::{FileReader, SerializedFileReader};
 use parquet::record::Field;
 use std::fs::File;

@@ -4,8 +4,8 @@
 use crate::support::fixture::{Fixture, plan, stop_cleanly};
 use crate::support::raw::{Packet, Raw, Witness, bid, login_packet, packet, typed};
 use crate::support::wait::wait_until;
-use lockstep_harness::random::Random;
 use lockstep_runtime::counters::CounterId;
+use lockstep_venue_runner::random::Random;
 
 /// Checks that the venue sends one debug message, closes the connection, and sends nothing else.
 #[track_caller]

@@ -6,11 +6,11 @@ use crate::support::process::binary;
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::VenueDir;
 use lockstep_config::Config;
-use lockstep_harness::process::VenueProcess;
 use lockstep_journal::SealFields;
 use lockstep_record::batch::BatchKind;
 use lockstep_runtime::platform::system_time_ns;
 use lockstep_storage::recovery::recover;
+use lockstep_venue_runner::process::VenueProcess;
 
 const HOUR_NS: u64 = 3_600_000_000_000;
 

@@ -9,7 +9,7 @@ use argon2::Argon2;
 use argon2::password_hash::PasswordVerifier;
 use argon2::password_hash::phc::PasswordHash;
 use lockstep_config::Config;
-use lockstep_harness::child::WithDeadline;
+use lockstep_venue_runner::child::WithDeadline;
 use lockstep_wire::soup::Password;
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;

@@ -1,7 +1,7 @@
 //! Compares the files that `lockstep init` lists with those that it has created, and cuts the power after it.
 
 use crate::support::process::{shell, succeed};
-use lockstep_harness::child::WithDeadline;
+use lockstep_venue_runner::child::WithDeadline;
 use std::collections::BTreeSet;
 use std::path::Path;
 

@@ -12,12 +12,12 @@ use crate::support::systemd::{FEED, Manager};
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::{VenueDir, VenueOptions};
 use lockstep_config::ClusterIds;
-use lockstep_harness::child::Running;
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::storage::DirectStorage;
 use lockstep_runtime::counters::CountersView;
 use lockstep_runtime::health::{Health, NodeState};
 use lockstep_test_venues::gateway::GatewayDir;
+use lockstep_venue_runner::child::Running;
 use std::fs;
 use std::process::{Command, Stdio};
 

@@ -2,8 +2,8 @@
 
 use crate::support::guides::{free_port, run_as_written};
 use crate::support::process::binary;
-use lockstep_harness::child::WithDeadline;
 use lockstep_runtime::process::affinity::parse_cores;
+use lockstep_venue_runner::child::WithDeadline;
 use std::process::Command;
 
 /// The venue spins only for two orders. `command` keeps the harness from treating the second `init` as a new venue.

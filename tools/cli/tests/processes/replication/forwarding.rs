@@ -5,8 +5,8 @@ use crate::support::cluster::{NODES, await_follower, await_leader, cluster_comma
 use crate::support::process::{binary, succeed};
 use crate::support::wait::{wait_for, wait_until};
 use crate::venue::VenueDir;
-use lockstep_harness::child::WithDeadline;
 use lockstep_runtime::counters::CounterId;
+use lockstep_venue_runner::child::WithDeadline;
 use serde_json::Value;
 use std::io::Write;
 use std::os::unix::net::{UnixListener, UnixStream};

@@ -8,7 +8,7 @@ use crate::support::process::{binary, succeed};
 use crate::support::wait::{wait_for, wait_until};
 use crate::venue::VenueDir;
 use lockstep_admin_api::protocol::ClusterPolicy;
-use lockstep_harness::child::WithDeadline;
+use lockstep_venue_runner::child::WithDeadline;
 use std::io::Write;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::process::{Command, Output};

@@ -14,8 +14,8 @@ use crate::support::raw::{Raw, bid};
 use crate::support::snapshots::{fill_a_segment, small_segments, take_on_all};
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::VenueDir;
-use lockstep_harness::child::WithDeadline;
 use lockstep_runtime::counters::CounterId;
+use lockstep_venue_runner::child::WithDeadline;
 use std::process::Command;
 use std::time::Duration;
 

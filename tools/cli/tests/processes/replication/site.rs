@@ -12,7 +12,7 @@ use crate::support::guides::Page;
 use crate::support::process::{assert_succeeds, binary, shell, succeed};
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::VenueDir;
-use lockstep_harness::child::WithDeadline;
+use lockstep_venue_runner::child::WithDeadline;
 use serde_json::Value;
 use std::fs;
 use std::process::Command;

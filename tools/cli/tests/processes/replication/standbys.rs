@@ -11,7 +11,7 @@ use crate::support::process::succeed;
 use crate::support::raw::{Raw, bid};
 use crate::support::wait::{TIMEOUT, wait_for, wait_until};
 use lockstep_admin_api::protocol::ClusterPolicy;
-use lockstep_harness::child::WithDeadline;
+use lockstep_venue_runner::child::WithDeadline;
 
 /// Regression: after a site was lost, two operators independently force-promoted one standby each. Both
 /// venues accepted orders for an hour, until the link between them was repaired.

@@ -7,7 +7,7 @@ use crate::support::mounts::SmallDisk;
 use crate::support::raw::{Raw, bid, cancel, user_ref_of};
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::VenueOptions;
-use lockstep_harness::process::VenueError;
+use lockstep_venue_runner::process::VenueError;
 
 /// Regression: the venue exited with 15 instead of 14. The stream file write that filled the disk was a
 /// short write, and `ENOSPC` would only have come with the next one.

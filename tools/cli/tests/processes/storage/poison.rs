@@ -10,7 +10,7 @@ use crate::support::raw::{Raw, Witness, bid};
 use crate::support::restart::Binaries;
 use crate::support::wait::{TIMEOUT, wait_for, wait_until};
 use crate::venue::VenueDir;
-use lockstep_harness::process::{Ended, VenueProcess};
+use lockstep_venue_runner::process::{Ended, VenueProcess};
 use serde_json::Value;
 use std::path::PathBuf;
 

@@ -3,7 +3,7 @@
 use crate::support::admin::{good, json};
 use crate::support::fixture::{LAYOUT, plan};
 use crate::venue::{VenueDir, VenueOptions};
-use lockstep_harness::time_zone::noon_zone;
+use lockstep_venue_runner::time_zone::noon_zone;
 
 /// Only the test rolls the day: the calendar's roll is at least 10 hours away.
 pub fn continuous(options: VenueOptions) -> VenueOptions {

@@ -1,8 +1,8 @@
 //! Checks the Linux capabilities of a venue's threads.
 
 use crate::support::wait::wait_until;
-use lockstep_harness::child::children_of;
-use lockstep_harness::process::VenueProcess;
+use lockstep_venue_runner::child::children_of;
+use lockstep_venue_runner::process::VenueProcess;
 use std::fs;
 
 /// `CAP_NET_ADMIN` and `CAP_NET_RAW`.

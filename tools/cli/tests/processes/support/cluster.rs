@@ -7,8 +7,8 @@ use crate::support::raw::{Raw, bid};
 use crate::support::wait::{wait_for, wait_until};
 use crate::venue::{VenueDir, VenueOptions};
 use lockstep_admin_api::protocol::ClusterView;
-use lockstep_harness::child::{Running, WithDeadline};
 use lockstep_runtime::counters::CounterId;
+use lockstep_venue_runner::child::{Running, WithDeadline};
 use std::path::Path;
 use std::process::Command;
 

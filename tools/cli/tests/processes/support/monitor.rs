@@ -3,8 +3,8 @@
 use crate::support::process::binary;
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::VenueDir;
-use lockstep_harness::child::{Running, WithDeadline};
 use lockstep_runtime::process::signals;
+use lockstep_venue_runner::child::{Running, WithDeadline};
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::TcpStream;

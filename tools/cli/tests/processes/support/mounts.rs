@@ -3,7 +3,7 @@
 use crate::support::fixture::Fixture;
 use crate::support::process::{binary, write_script};
 use crate::venue::VenueDir;
-use lockstep_harness::child::{Running, WithDeadline};
+use lockstep_venue_runner::child::{Running, WithDeadline};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 

@@ -3,8 +3,8 @@
 use crate::support::fixture::Fixture;
 use crate::support::process::{shell, succeed};
 use crate::support::wait::wait_until;
-use lockstep_harness::child::WithDeadline;
 use lockstep_runtime::counters::CounterId;
+use lockstep_venue_runner::child::WithDeadline;
 use std::fs;
 
 pub struct Preset {
@@ -17,7 +17,7 @@ impl Preset {
     /// The node is not started. Its backup is in `copy`, as in docs/how-to/backup.md.
     pub fn new() -> Self {
         let (fixture, users) = Fixture::initialized_with(&["--preset", "continuous"]);
-        let address = lockstep_harness::process::free_addresses(1).expect("an address")[0];
+        let address = lockstep_venue_runner::process::free_addresses(1).expect("an address")[0];
         let config = fs::read_to_string(fixture.directory.config()).expect("read");
         let config = config.replace("directory = \"archive\"", "directory = \"copy\"\ncontinuous = true");
         fs::write(fixture.directory.config(), config.replacen("127.0.0.1:0", &address.to_string(), 1)).expect("write");

@@ -1,6 +1,6 @@
 //! Runs the binary and shell scripts.
 
-use lockstep_harness::child::{Running, WithDeadline};
+use lockstep_venue_runner::child::{Running, WithDeadline};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::LazyLock;

@@ -10,7 +10,7 @@ use crate::support::process::{binary, succeed};
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::VenueDir;
 use lockstep_cluster::BuildVersion;
-use lockstep_harness::child::{Running, WithDeadline};
+use lockstep_venue_runner::child::{Running, WithDeadline};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};

@@ -3,7 +3,7 @@
 use crate::support::process::binary;
 use crate::support::wait::TIMEOUT;
 use crate::venue::VenueDir;
-use lockstep_harness::process::VenueProcess;
+use lockstep_venue_runner::process::VenueProcess;
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
 use std::sync::mpsc::{Receiver, channel};

@@ -4,8 +4,8 @@
 use crate::support::fix::{Setup, assert_logout, buy, tls_client, tls_settings};
 use crate::support::process::binary;
 use crate::support::wait::wait_until;
-use lockstep_harness::child::WithDeadline;
 use lockstep_runtime::process::signals;
+use lockstep_venue_runner::child::WithDeadline;
 use serde_json::Value;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

@@ -8,15 +8,15 @@ use crate::support::process::{binary, succeed};
 use crate::support::restart::{Binaries, Trading, executable};
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::{VenueDir, VenueOptions};
-use lockstep_harness::child::WithDeadline;
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::snapshot::{self, SnapshotFile};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_runtime::counters::CounterId;
+use lockstep_venue_runner::child::WithDeadline;
 use std::path::Path;
 use std::process::Command;
 
-/// The tag of the snapshot section of `engine/core/future`.
+/// The tag of the snapshot section of `engine/core/next-release`.
 const TRIAL_SECTION: u32 = 15;
 
 fn other_build(binaries: &Binaries) -> String {

@@ -13,9 +13,9 @@ use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::VenueDir;
 use lockstep_admin_api::client::AdminClient;
 use lockstep_admin_api::protocol::{Command as Admin, TakeRestartTurn};
-use lockstep_harness::child::{WithDeadline, children_of};
-use lockstep_harness::process::VenueProcess;
 use lockstep_runtime::process::signals;
+use lockstep_venue_runner::child::{WithDeadline, children_of};
+use lockstep_venue_runner::process::VenueProcess;
 use std::fs;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
@@ -24,7 +24,7 @@ use std::process::Command;
 /// A venue with one resting order, on a port that survives a restart.
 fn venue_with_order(binary: &Path) -> (Fixture, VenueProcess, Raw) {
     let mut plan = plan();
-    plan.listen = lockstep_harness::process::free_addresses(1).expect("a port")[0].to_string();
+    plan.listen = lockstep_venue_runner::process::free_addresses(1).expect("a port")[0].to_string();
     let fixture = Fixture::formatted(plan);
     let venue = fixture.directory.start(binary).expect("the venue listens");
     let mut client = Raw::logged_in(venue.address, &fixture.directory, 1, 1);

@@ -11,11 +11,11 @@ use crate::support::restart::{Binaries, await_redundancy, executable, finish_all
 use crate::support::wait::{TIMEOUT, wait_until};
 use crate::venue::VenueDir;
 use lockstep_cluster::BuildVersion;
-use lockstep_harness::child::{Running, WithDeadline};
 use lockstep_record::Side;
 use lockstep_runtime::counters::CountersView;
 use lockstep_test_support::sized;
 use lockstep_test_venues::gateway::GatewayDir;
+use lockstep_venue_runner::child::{Running, WithDeadline};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -5,7 +5,7 @@ use crate::support::cluster::{CLUSTER, await_leader, leader};
 use crate::support::fixture::plan;
 use crate::support::process::{binary, run};
 use crate::support::wait::{TIMEOUT, wait_until};
-use lockstep_harness::child::WithDeadline;
+use lockstep_venue_runner::child::WithDeadline;
 use serde_json::Value;
 use std::process::Command;
 use std::time::Duration;

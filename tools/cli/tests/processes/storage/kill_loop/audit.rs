@@ -7,7 +7,7 @@ use crate::audit::{AuditError, compare_hashes, compare_sessions, compare_traders
 use crate::flow::{FlowError, Totals};
 use crate::support::fixture::{plan, stop_cleanly};
 use crate::support::wait::TIMEOUT;
-use lockstep_harness::process::{Ended, VenueProcess};
+use lockstep_venue_runner::process::{Ended, VenueProcess};
 use std::time::Duration;
 
 /// An audit of less than this proves little.

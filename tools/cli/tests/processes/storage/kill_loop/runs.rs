@@ -8,9 +8,9 @@ use crate::support::process::{binary, succeed};
 use crate::support::wait::TIMEOUT;
 use crate::venue::VenueOptions;
 use lockstep_client::{SessionEnd, Trader};
-use lockstep_harness::process::VenueProcess;
-use lockstep_harness::random::Random;
 use lockstep_runtime::counters::CounterId;
+use lockstep_venue_runner::process::VenueProcess;
+use lockstep_venue_runner::random::Random;
 use std::process::Command;
 use std::time::{Duration, Instant};
 

@@ -6,9 +6,9 @@
 use crate::venue::VenueDir;
 use lockstep_client::request::symbol;
 use lockstep_client::{NewOrder, RequestError, SendError, Trader, TraderLimits, Traders};
-use lockstep_harness::random::Random;
 use lockstep_net::{AnyDriver, DriverKind, Limits};
 use lockstep_record::{Price, Quantity, Side};
+use lockstep_venue_runner::random::Random;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 

@@ -3,7 +3,7 @@
 use crate::measure::thread::join;
 use anyhow::{Result, ensure};
 use lockstep_client::feed::{Subscriber, Subscription};
-use lockstep_harness::process::START_MAX;
+use lockstep_venue_runner::process::START_MAX;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;

@@ -8,10 +8,10 @@ use lockstep_config::definition::{activations, record};
 use lockstep_config::proposals::{OPERATOR, VenueDefinition, plan};
 use lockstep_config::venue_day::{day_at, day_open};
 use lockstep_config::{AfterOutage, Config, DayConfig, DayOpening};
-use lockstep_harness::flow::Instrument;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::event::NullSink;
 use lockstep_record::{Amount, Currency, Direction, FirmId, Quantity, TransferTerms};
+use lockstep_venue_runner::flow::Instrument;
 use std::fmt::Write;
 
 /// The file that `lockstep init --preset continuous` starts from.

@@ -8,9 +8,9 @@
 //! ```
 //! All profiles have the same mean rate. The schedule never depends on a clock or a response.
 
-use lockstep_harness::model::options::Behaviour;
-use lockstep_harness::model::quantile_mean;
-use lockstep_harness::random::Random;
+use lockstep_venue_runner::model::options::Behaviour;
+use lockstep_venue_runner::model::quantile_mean;
+use lockstep_venue_runner::random::Random;
 use serde::Serialize;
 use std::fmt;
 use std::str::FromStr;

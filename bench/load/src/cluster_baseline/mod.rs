@@ -172,8 +172,8 @@ mod tests {
     use super::*;
     use crate::load::options::{LoadOptions, Pace};
     use crate::load::run::run;
-    use lockstep_harness::process::START_MAX;
     use lockstep_journal::segment::segment_name;
+    use lockstep_venue_runner::process::START_MAX;
     use lockstep_wire::soup::Login;
     use std::io::{Read, Write};
     use std::net::{TcpListener, TcpStream};

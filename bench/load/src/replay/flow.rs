@@ -3,15 +3,15 @@
 //! The output depends only on the seed. The number of live orders is bounded.
 
 use super::builder::{BuildError, JournalBuilder, Records};
-use lockstep_harness::flow::Instrument;
-use lockstep_harness::model::options::{FlowError, FlowOptions};
-use lockstep_harness::model::{Flow as Model, FlowAction, FlowEvent};
-use lockstep_harness::random::Random;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::{CancelOrder, EnterOrder, Login, ReplaceOrder};
 use lockstep_record::event::EventSink;
 use lockstep_record::ouch::{capacity, cross, display, flag, side, tif};
 use lockstep_record::{Body, ConnectionEpoch, Gateway, RecordWriter, SessionId, Side, Source};
+use lockstep_venue_runner::flow::Instrument;
+use lockstep_venue_runner::model::options::{FlowError, FlowOptions};
+use lockstep_venue_runner::model::{Flow as Model, FlowAction, FlowEvent};
+use lockstep_venue_runner::random::Random;
 
 /// Number of records in the longest batch.
 const BATCH_RECORDS_MAX: u64 = 512;

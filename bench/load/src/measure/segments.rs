@@ -87,7 +87,7 @@ fn field<const N: usize>(bytes: &[u8], at: usize) -> io::Result<[u8; N]> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_harness::process::free_addresses;
+    use lockstep_venue_runner::process::free_addresses;
     use std::io::{Read, Write};
     use std::net::{TcpListener, TcpStream};
 

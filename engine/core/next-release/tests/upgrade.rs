@@ -1,4 +1,4 @@
-//! The current state machine and a future version apply the same log. `lockstep-core-future` has a
+//! The current state machine and a future version apply the same log. `lockstep-core-next-release` has a
 //! feature, a state field, a record kind and a snapshot section that the current build lacks.
 //!
 //! Until the feature is activated, both must be identical. Afterwards, the current build must stop
@@ -10,7 +10,7 @@ use common::pair::{BOUNDS, Pair};
 use common::*;
 use lockstep_core::image::{LoadError, Section};
 use lockstep_core::{ApplyError, Capacity, StateMachine};
-use lockstep_core_future as future;
+use lockstep_core_next_release as future;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::{ConfirmFeature, FinaliseFeature, RevertFeature};
 use lockstep_record::event::NullSink;

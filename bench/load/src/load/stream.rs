@@ -12,8 +12,8 @@
 
 use crate::echo::{CROSS_MARK, CROSS_MARK_AT};
 use lockstep_client::request::{LimitOrder, TimeInForce, encode_cancel, encode_enter, encode_replace, user_ref_after};
-use lockstep_harness::random::Random;
 use lockstep_record::{Price, Quantity, Side};
+use lockstep_venue_runner::random::Random;
 use serde::Serialize;
 use std::collections::VecDeque;
 

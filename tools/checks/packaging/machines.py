@@ -22,6 +22,8 @@ WORK = "/srv/check"
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 # The host need not have sudo.
 SUDO = '#!/bin/sh\nif [ "$1" = -u ]; then user=$2; shift 2; exec runuser -u "$user" -- "$@"; fi\nexec "$@"\n'
+# systemd-nspawn mounts /sys before it enters the network namespace, so /sys has the wrong NICs.
+OWN_SYSFS = "mkdir /run/sysfs; mount -t sysfs -o ro sysfs /run/sysfs; for part in class devices; do mount --bind /run/sysfs/$part /sys/$part; done"
 # The host's services and policies, and hooks that only cost time.
 REMOVED = ["etc/systemd/system", "etc/apt/apt.conf.d", "etc/apt/sources.list", "etc/apt/sources.list.d", "etc/dpkg/dpkg.cfg.d",
            "etc/fstab", "usr/sbin/policy-rc.d", "var/lib/man-db/auto-update", "etc/machine-id"]
@@ -140,6 +142,7 @@ class Machine:
         self.pid = wait_until("the container runs", lambda: self._init(cgroup))
         if systemd:
             wait_until("systemd has booted", lambda: self.succeeds("systemctl is-active multi-user.target"))
+            self.run(OWN_SYSFS)
 
     def _init(self, cgroup):
         assert self.nspawn.poll() is None, "systemd-nspawn has failed"

@@ -3,75 +3,44 @@
 
 use crate::number::{Exact, Number, POWERS_OF_TEN};
 use core::cmp::Ordering;
+use ruint::aliases::U512;
 
-const LIMBS: usize = 8;
-
-/// `limbs` × 10^-`places`. The limbs are in two's complement, the least significant first.
+/// `units` × 10^-`places`. The units are in two's complement, so the wrapping sum and product are the signed ones.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Wide {
-    limbs: [u64; LIMBS],
+    units: U512,
     places: u32,
 }
 
 impl Wide {
     pub fn new(units: i128, places: u32) -> Self {
-        let mut limbs = [if units < 0 { u64::MAX } else { 0 }; LIMBS];
-        (limbs[0], limbs[1]) = (units as u64, (units >> 64) as u64);
-        Self { limbs, places }
+        let magnitude = U512::from(units.unsigned_abs());
+        Self { units: if units < 0 { magnitude.wrapping_neg() } else { magnitude }, places }
     }
 
     pub fn is_true(&self) -> bool {
-        self.limbs[0] != 0
+        !self.units.is_zero()
     }
 
     /// The nearest number toward zero that the state can hold.
     pub fn to_number(self) -> Number {
-        let sign = if self.is_negative() { -1 } else { 1 };
-        let mut magnitude = if self.is_negative() { self.negative() } else { self };
-        loop {
-            let [low, high, rest @ ..] = magnitude.limbs;
-            if let (Ok(units), Ok(places)) =
-                (i128::try_from((u128::from(high) << 64) | u128::from(low)), u8::try_from(magnitude.places))
-                && rest == [0; LIMBS - 2]
+        let (sign, mut magnitude) = if self.is_negative() { (-1, self.units.wrapping_neg()) } else { (1, self.units) };
+        for places in (0..=self.places).rev() {
+            if let (Ok(units), Ok(places)) = (i128::try_from(magnitude), u8::try_from(places))
                 && let Some(number) = Number::new(sign * units, places)
             {
                 return number;
             }
-            if magnitude.places == 0 {
-                return Number::trimmed(sign * Number::UNITS_MAX, 0);
-            }
-            magnitude.drop_last_place();
+            magnitude /= U512::from(10);
         }
-    }
-
-    /// The number must not be negative.
-    fn drop_last_place(&mut self) {
-        let mut remainder = 0;
-        for limb in self.limbs.iter_mut().rev().skip_while(|limb| **limb == 0) {
-            let dividend = (remainder << 64) | u128::from(*limb);
-            *limb = (dividend / 10) as u64;
-            remainder = dividend % 10;
-        }
-        self.places -= 1;
-    }
-
-    fn negative(mut self) -> Self {
-        let mut carry = true;
-        for limb in &mut self.limbs {
-            (*limb, carry) = (!*limb).overflowing_add(carry.into());
-        }
-        self
+        Number::trimmed(sign * Number::UNITS_MAX, 0)
     }
 
     /// The same value with at least `places` decimal places.
     fn extended(mut self, places: u32) -> Self {
         while self.places < places {
             let step = (places - self.places).min(POWERS_OF_TEN.len() as u32 - 1);
-            let factor = POWERS_OF_TEN[step as usize].unsigned_abs();
-            let mut carry = 0;
-            for limb in &mut self.limbs {
-                (*limb, carry) = limb.carrying_mul(factor, carry);
-            }
+            self.units = self.units.wrapping_mul(U512::from(POWERS_OF_TEN[step as usize].unsigned_abs()));
             self.places += step;
         }
         self
@@ -80,40 +49,28 @@ impl Wide {
 
 impl Exact for Wide {
     fn sum(&self, other: &Self) -> Option<Self> {
-        let mut sum = self.extended(other.places);
-        let mut carry = false;
-        for (limb, addend) in sum.limbs.iter_mut().zip(other.extended(self.places).limbs) {
-            (*limb, carry) = limb.carrying_add(addend, carry);
-        }
-        Some(sum)
+        let left = self.extended(other.places);
+        Some(Self { units: left.units.wrapping_add(other.extended(self.places).units), ..left })
     }
 
     fn difference(&self, other: &Self) -> Option<Self> {
-        self.sum(&other.negative())
+        self.sum(&other.negated()?)
     }
 
-    /// Modulo 2^512, the product of two's complements is the two's complement of the product.
     fn product(&self, other: &Self) -> Option<Self> {
-        let mut limbs = [0; LIMBS];
-        for (shift, left) in self.limbs.into_iter().enumerate().filter(|(_, left)| *left != 0) {
-            let mut carry = 0;
-            for (limb, right) in limbs[shift..].iter_mut().zip(other.limbs) {
-                (*limb, carry) = left.carrying_mul_add(right, *limb, carry);
-            }
-        }
-        Some(Self { limbs, places: self.places + other.places })
+        Some(Self { units: self.units.wrapping_mul(other.units), places: self.places + other.places })
     }
 
     fn negated(&self) -> Option<Self> {
-        Some(self.negative())
+        Some(Self { units: self.units.wrapping_neg(), ..*self })
     }
 
     fn compare(&self, other: &Self) -> Option<Ordering> {
         let difference = self.difference(other)?;
-        Some(if difference.is_negative() { Ordering::Less } else { difference.limbs.cmp(&[0; LIMBS]) })
+        Some(if difference.is_negative() { Ordering::Less } else { difference.units.cmp(&U512::ZERO) })
     }
 
     fn is_negative(&self) -> bool {
-        self.limbs[LIMBS - 1].cast_signed() < 0
+        self.units.bit(U512::BITS - 1)
     }
 }

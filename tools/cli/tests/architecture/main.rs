@@ -421,7 +421,7 @@ fn code_after_a_test_module_is_checked() {
 /// that, as long as the conditions checked here hold.
 #[test]
 fn the_core_is_pure() {
-    const REVIEWED: &[&str] = &["rkyv", "sha2", "thiserror"];
+    const REVIEWED: &[&str] = &["rkyv", "ruint", "sha2", "thiserror"];
     for directory in ["engine/core", "journal/record"] {
         let files = sources(&format!("{directory}/src"));
         let root_file = &files[&Path::new(directory).join("src/lib.rs")];

@@ -9,11 +9,12 @@
 //! orders 27. So every sum fits the 256 bits of a [`U256`].
 
 use super::rates::{RATE_DECIMALS, RATES_MAX, Rates};
-use super::u256::{POWERS_OF_TEN, U256};
 use crate::table::{Progress, grow_in_steps};
+use alloc::format;
 use alloc::vec::Vec;
 use core::fmt;
 use lockstep_record::{FirmId, Locate, Quantity, ReferenceData, Scale, SessionId};
+use ruint::aliases::U256;
 
 /// Decimal places in which a quantity of any scale is a whole number.
 pub const QUANTITY_DECIMALS: u8 = Scale::QUANTITY_EXPONENT_MAX;
@@ -23,6 +24,30 @@ pub const LIMIT_DECIMALS: u8 = 4;
 const QUOTE_DECIMALS: u8 = Scale::PRICE_DECIMALS_MAX + QUANTITY_DECIMALS;
 /// Decimal places of a [`Notional`].
 const NOTIONAL_DECIMALS: u8 = QUOTE_DECIMALS + RATE_DECIMALS;
+
+/// The highest exponent whose power of ten fits a `u64`.
+const POWER_MAX: u32 = 19;
+
+/// The powers of ten that fit a `u64`, by exponent. `pow` would run a loop for each order.
+const POWERS_OF_TEN: [u64; POWER_MAX as usize + 1] = {
+    let mut powers = [1; POWER_MAX as usize + 1];
+    let mut exponent = 1;
+    while exponent < powers.len() {
+        powers[exponent] = powers[exponent - 1] * 10;
+        exponent += 1;
+    }
+    powers
+};
+
+/// `units` times 10^`digits`, for at most 38 digits.
+#[inline(always)]
+fn shifted(units: u128, digits: u32) -> U256 {
+    let power = |exponent: u32| U256::from(POWERS_OF_TEN[exponent as usize]);
+    if digits <= POWER_MAX {
+        return U256::from(units) * power(digits);
+    }
+    U256::from(units) * power(POWER_MAX) * power(digits - POWER_MAX)
+}
 
 /// The value of 10^`exponent` in 10^-[`QUANTITY_DECIMALS`]; at most 10^18.
 pub(crate) fn quantity_unit(exponent: i8) -> u64 {
@@ -36,23 +61,25 @@ pub struct Notional(U256);
 impl Notional {
     /// The value of a limit or of a plain notional, in 1/10,000.
     pub(crate) fn plain(units: u128) -> Self {
-        Self(U256::new(units).shifted_left((NOTIONAL_DECIMALS - LIMIT_DECIMALS).into()))
+        Self(shifted(units, (NOTIONAL_DECIMALS - LIMIT_DECIMALS).into()))
     }
 
     pub(crate) fn plus(self, other: Self) -> Self {
-        Self(self.0.plus(other.0))
+        Self(self.0 + other.0)
     }
 
     /// The difference, or 0 if `other` is larger.
     pub(crate) fn saturating_minus(self, other: Self) -> Self {
-        Self(self.0.minus(other.0.min(self.0)))
+        Self(self.0.saturating_sub(other.0))
     }
 }
 
 impl fmt::Display for Notional {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let places = NOTIONAL_DECIMALS.into();
-        self.0.write_decimal(places, LIMIT_DECIMALS.into(), f)
+        let places = usize::from(NOTIONAL_DECIMALS);
+        let digits = format!("{:01$}", self.0, places + 1);
+        let (whole, fraction) = digits.split_at(digits.len() - places);
+        write!(f, "{whole}.{:0<1$}", fraction.trim_end_matches('0'), usize::from(LIMIT_DECIMALS))
     }
 }
 
@@ -95,7 +122,7 @@ impl Units {
     /// quantity.
     #[inline(always)]
     pub fn update<const N: usize>(self, all: [&mut Totals; N], notional: u128, change: impl Fn(U256, U256) -> U256) {
-        let amount = U256::new(notional).shifted_left(self.digits());
+        let amount = shifted(notional, self.digits());
         for totals in all {
             let total = &mut totals[usize::from(self.currency)];
             *total = change(*total, amount);
@@ -149,24 +176,42 @@ impl Conversion {
     /// The value of `notional`, which is a price times a quantity of this instrument.
     pub fn value(&self, instrument: Locate, notional: u128) -> Notional {
         let units = self.units(instrument);
-        let quoted = U256::new(notional).shifted_left(units.digits());
-        Notional(quoted.times(self.rates.at(units.currency.into())))
+        Notional(shifted(notional, units.digits()) * U256::from(self.rates.at(units.currency.into())))
     }
 
     /// The value of all open orders of a session or a firm. `plain` is that of its [`Exposure`](super::Exposure).
     pub fn sum(&self, plain: u128, totals: &Totals) -> Notional {
         let used = totals.iter().take(1 + self.rates.iter().count());
-        let value = |(index, total): (usize, &U256)| Notional(total.times(self.rates.at(index)));
+        let value = |(index, total): (usize, &U256)| Notional(*total * U256::from(self.rates.at(index)));
         let values = used.enumerate().map(value);
         values.fold(Notional::plain(plain), Notional::plus)
     }
 
     /// The highest price at which `quantity` of this instrument is worth at most `budget`.
     pub fn price_within(&self, instrument: Locate, quantity: Quantity, budget: Notional) -> u64 {
-        // Rounding down after each division equals rounding down once.
-        let units = self.units(instrument);
-        let (quoted, _) = budget.0.divided(self.rates.at(units.currency.into()));
-        let (price, _) = quoted.shifted_right(units.digits()).divided(quantity.into());
-        price.saturating_u64()
+        let value_at_price_one = self.value(instrument, quantity.into());
+        (budget.0 / value_at_price_one.0).saturating_to()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use alloc::string::ToString;
+
+    #[test]
+    fn a_notional_prints_four_places_or_as_many_as_it_needs() {
+        assert_eq!(Notional::default().to_string(), "0.0000");
+        assert_eq!(Notional::plain(1_234_500).to_string(), "123.4500");
+        assert_eq!(Notional::plain(u128::MAX).to_string(), "34028236692093846346337460743176821.1455");
+        let zeros = "0".repeat(usize::from(NOTIONAL_DECIMALS) - 1);
+        assert_eq!(Notional(U256::ONE).to_string(), format!("0.{zeros}1"));
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn shifting_multiplies_by_a_power_of_ten(units: u128, digits in 0u32..=38) {
+            assert_eq!(shifted(units, digits), U256::from(units) * U256::from(10).pow(U256::from(digits)));
+        }
     }
 }

@@ -7,10 +7,10 @@
 use super::funds::Sale;
 use super::order_risk::OrderRisk;
 use super::trade::Trade;
-use super::u256::U256;
 use super::{Exposure, Risk, notional};
 use lockstep_record::event::{Refusal, Settlement};
 use lockstep_record::{FirmId, Locate, MatchNumber, Quantity, SessionId, Side};
+use ruint::aliases::U256;
 
 /// Whether the totals of live orders are kept. It cannot influence an outcome, because it is on whenever something
 /// reads them.
@@ -153,7 +153,7 @@ impl Risk {
     /// Adds the notional of a quantity, and a number of orders, to the totals of a session and a firm.
     #[inline(always)]
     fn add_to_totals(&mut self, order: &OrderRisk, quantity: Quantity, orders: u32) {
-        let notional = self.count(order, quantity, U256::plus);
+        let notional = self.count(order, quantity, U256::wrapping_add);
         for exposure in self.exposures(order) {
             exposure.open_notional += notional;
             exposure.open_orders += orders;
@@ -162,7 +162,7 @@ impl Risk {
 
     #[inline(always)]
     fn subtract_from_totals(&mut self, order: &OrderRisk, quantity: Quantity, orders: u32) {
-        let notional = self.count(order, quantity, U256::minus);
+        let notional = self.count(order, quantity, U256::wrapping_sub);
         for exposure in self.exposures(order) {
             exposure.open_notional -= notional;
             exposure.open_orders -= orders;

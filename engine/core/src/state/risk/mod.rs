@@ -15,7 +15,6 @@ pub(crate) mod protection;
 pub(crate) mod rates;
 pub(crate) mod throttle;
 pub(crate) mod trade;
-pub(crate) mod u256;
 
 use crate::state::NEVER;
 use crate::table::{Progress, grow_in_steps};

@@ -2,7 +2,6 @@
 
 use crate::state::machine::StateMachine;
 use crate::state::risk::conversion::NO_TOTALS;
-use crate::state::risk::u256::U256;
 use crate::state::risk::{Exposure, notional};
 use crate::table::NONE;
 use crate::view::invariants::{Check, state};
@@ -35,7 +34,7 @@ impl StateMachine {
                     if units.is_plain() {
                         sum.open_notional += notional;
                     } else {
-                        units.update([totals], notional, U256::plus);
+                        units.update([totals], notional, |total, amount| total + amount);
                     }
                 }
                 let pair = open.entry((order.firm.0, order.instrument.0)).or_default();

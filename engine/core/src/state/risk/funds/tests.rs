@@ -1,10 +1,10 @@
 //! The ledger on its own. `tests/` has the scenarios with orders.
 
 use super::*;
-use crate::state::risk::u256::U256;
 use alloc::collections::BTreeMap;
 use lockstep_record::event::{Refusal, Transferred};
 use lockstep_record::{Direction, Quantity, Scale, SessionId, TransferTerms};
+use ruint::aliases::U256;
 
 const MARKET: Locate = Locate(2);
 const BUYER: FirmId = FirmId(1);
@@ -186,8 +186,8 @@ proptest::proptest! {
         rate in 0..=Funding::FEE_MAX,
     ) {
         let leg = ledger(&pair(price_decimals, quantity_exponent)).market(MARKET).unwrap().quote;
-        let (whole, rest) = U256::new(leg.amount(units)).times(rate.into()).divided(Funding::FEE_UNIT.into());
-        assert_eq!(U256::new(leg.fee(units, rate)), whole.plus(U256::new((rest != 0).into())));
+        let product = U256::from(leg.amount(units)) * U256::from(rate);
+        assert_eq!(U256::from(leg.fee(units, rate)), product.div_ceil(U256::from(Funding::FEE_UNIT)));
     }
 }
 

@@ -1,12 +1,12 @@
 //! Times of day as people write them: `"17:30"`, `"09:00:00"`, `"09:00:00.250"`.
 
+use jiff::SignedDuration;
+use jiff::civil::Time;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-const MS_PER_SECOND: u32 = 1000;
-const MS_PER_MINUTE: u32 = 60 * MS_PER_SECOND;
-const MS_PER_HOUR: u32 = 60 * MS_PER_MINUTE;
+const MS_PER_HOUR: u32 = 3_600_000;
 
 /// A time of day in the venue's time zone, in whole milliseconds, below 24:00.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Deserialize, Serialize)]
@@ -47,42 +47,25 @@ impl FromStr for TimeOfDay {
     }
 }
 
+/// `jiff` also reads other forms, such as "1020" and a 60th second. So the text must be the start of the full form.
 fn parse(text: &str) -> Option<TimeOfDay> {
-    let (clock, fraction) = match text.split_once('.') {
-        Some((clock, fraction)) if clock.len() == 8 => (clock, fraction),
-        Some(_) => return None,
-        None => (text, "0"),
-    };
-    let mut fields = clock.split(':').map(|field| digits(field, 2, 2));
-    let hours = fields.next()??;
-    let minutes = fields.next()??;
-    let seconds = fields.next().unwrap_or(Some(0))?;
-    let legal = hours < 24 && minutes < 60 && seconds < 60 && fields.next().is_none();
-    let fraction_ms = digits(fraction, 1, 3)? * 10_u32.pow(3 - fraction.len() as u32);
-    let ms = hours * MS_PER_HOUR + minutes * MS_PER_MINUTE + seconds * MS_PER_SECOND + fraction_ms;
-    legal.then_some(TimeOfDay { ms })
-}
-
-/// Reads `least` to `most` decimal digits.
-fn digits(text: &str, least: usize, most: usize) -> Option<u32> {
-    let legal = (least..=most).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit());
-    legal.then(|| text.parse().ok())?
+    let time: Time = text.parse().ok()?;
+    let is_complete = matches!(text.len(), 5 | 8 | 10..);
+    if !is_complete || !format!("{time:.3}").starts_with(text) {
+        return None;
+    }
+    TimeOfDay::from_ms(time.duration_since(Time::midnight()).as_millis().try_into().ok()?)
 }
 
 impl fmt::Display for TimeOfDay {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let hours = self.ms / MS_PER_HOUR;
-        let minutes = self.ms / MS_PER_MINUTE % 60;
-        let seconds = self.ms / MS_PER_SECOND % 60;
-        let ms = self.ms % MS_PER_SECOND;
-        write!(f, "{hours:02}:{minutes:02}")?;
-        if seconds != 0 || ms != 0 {
-            write!(f, ":{seconds:02}")?;
-        }
-        if ms != 0 {
-            write!(f, ".{ms:03}")?;
-        }
-        Ok(())
+        let time = Time::midnight() + SignedDuration::from_millis(self.ms.into());
+        let form = match (time.second(), time.millisecond()) {
+            (0, 0) => "%H:%M",
+            (_, 0) => "%H:%M:%S",
+            _ => "%H:%M:%S%.3f",
+        };
+        write!(f, "{}", time.strftime(form))
     }
 }
 
@@ -109,8 +92,9 @@ mod tests {
         let cases = [
             ("00:00", 0),
             ("09:00", 9 * MS_PER_HOUR),
-            ("17:30", 17 * MS_PER_HOUR + 30 * MS_PER_MINUTE),
+            ("17:30", 63_000_000),
             ("17:30:05", 63_005_000),
+            ("17:30:00.250", 63_000_250),
             ("23:59:59.999", 86_399_999),
         ];
         for (text, ms) in cases {
@@ -139,6 +123,9 @@ mod tests {
             "12:0x",
             "é:00",
             "1020",
+            "12:00:00,5",
+            "12:00+01",
+            "2027-01-05T12:00",
         ];
         for text in cases {
             let problem = text.parse::<TimeOfDay>().unwrap_err().to_string();

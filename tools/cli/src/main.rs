@@ -130,8 +130,8 @@ enum Command {
     /// feed checksum with the node's. Then the running release must load a snapshot of it. SIGINT or SIGTERM ends the
     /// comparison early, with its report.
     ///
-    /// Exit codes: 0 passed; 1 something differs, or the compared records have no order; 17 this release is too old for the
-    /// log; 24 the node is not running; 27 the log was trimmed.
+    /// Exit codes: 0 passed; 1 something differs, or the compared records have no order; 17 this release is too old for
+    /// the log; 24 the node is not running; 27 the log was trimmed.
     Shadow(upgrade::shadow::ShadowArguments),
     /// Upgrade this host's node or gateway to the new binary, when it is its turn
     ///

@@ -65,7 +65,8 @@ enum Subcommands {
 struct Assignment {
     /// The rule's name, or `order_rule` if it has none
     name: String,
-    /// The number of its version in force, from `rule show`. Each version has its own, so the values cannot reach another
+    /// The number of its version in force, from `rule show`. Each version has its own, so the values cannot reach
+    /// another
     #[arg(value_name = "NUMBER", value_parser = parse_rule_number)]
     rule: u32,
     /// The fields and their new values, which take effect together

@@ -447,10 +447,10 @@ fn the_core_is_pure() {
 /// The simulator must test the same code that ships. So no crate may be compiled differently for the simulator.
 ///
 /// `cfg(feature = "future")` is allowed in the state machine: lockstep-core has no such feature, so it is never on
-/// there. Only lockstep-core-next-release has it, the same source as a later release, on which nothing but its own tests
-/// depends.
+/// there. Only lockstep-core-next-release has it, the same source as a later release, on which nothing but its own
+/// tests depends.
 ///
-/// The runtime's feature `schema` may only implement `JsonSchema`, which no shipped code calls.
+/// The feature `schema` may only implement `JsonSchema`, which no shipped code calls.
 #[test]
 fn no_crate_is_built_differently_for_the_simulator() {
     let mut read = 0;
@@ -460,10 +460,11 @@ fn no_crate_is_built_differently_for_the_simulator() {
             continue;
         }
         let manifest = manifest(directory);
-        let allowed: &[&str] = if *directory == "engine/runtime" { &["schema"] } else { &[] };
+        let has_schemas = ["engine/runtime", "engine/config"].contains(directory);
+        let allowed: &[&str] = if has_schemas { &["schema"] } else { &[] };
         assert_eq!(dependencies(&manifest, "features"), allowed, "{directory}: the simulator could enable a feature");
         for (path, text) in sources(&format!("{directory}/src")) {
-            let mut code = text;
+            let mut code = text.replace(r#"any(test, feature = "schema")"#, r#"feature = "schema""#);
             if *directory == "engine/core" {
                 code = code.replace(r#"(feature = "future")"#, "");
             }
@@ -471,6 +472,8 @@ fn no_crate_is_built_differently_for_the_simulator() {
                 r#"(feature = "schema", derive(schemars::JsonSchema))"#,
                 r#"(feature = "schema", schemars("#,
                 "(feature = \"schema\")]\nimpl schemars::JsonSchema for",
+                "(feature = \"schema\")]\nimpl<U: Unit> schemars::JsonSchema for",
+                "(feature = \"schema\")]\nuse ",
             ] {
                 code = code.replace(allowed, "");
             }
@@ -502,7 +505,6 @@ const UNSAFE_MODULES: &[&str] = &[
     "journal/log/src/storage/lane.rs",
     "journal/log/src/storage/sigbus.rs",
     "journal/log/src/storage/uring.rs",
-    "tools/checks/test-support/src/lib.rs",
     "net/io/src/connection/pool.rs",
     "net/io/src/drivers/uring/mod.rs",
     "net/io/src/drivers/uring/ring.rs",
@@ -513,6 +515,7 @@ const UNSAFE_MODULES: &[&str] = &[
     "net/xdp/src/kernel/queue.rs",
     "net/xdp/src/watcher.rs",
     "net/xdp/src/wire.rs",
+    "tools/checks/test-support/src/lib.rs",
 ];
 
 /// The workspace's lints deny unsafe code and unsafe blocks without a `SAFETY` comment. A module that needs unsafe code

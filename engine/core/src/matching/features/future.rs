@@ -1,6 +1,6 @@
-//! The feature `orders_max`, which no release has. The tests in `engine/core/next-release` use it as if a later release had
-//! added it: with a rule, a field of the state, and a record kind and a section of the image that exist only while the
-//! feature is active.
+//! The feature `orders_max`, which no release has. The tests in `engine/core/next-release` use it as if a later
+//! release had added it: with a rule, a field of the state, and a record kind and a section of the image that exist
+//! only while the feature is active.
 
 use crate::matching::reports::outbox::Outbox;
 use crate::state::machine::StateMachine;

@@ -782,7 +782,7 @@ fn every_operators_kind_has_a_command() {
     }
     // Capacities, definition files, days, membership, skips and rules have their own handlers; capability
     // reports and timelines are written by the nodes.
-    given.extend([64, 68, 69, 74, 77, 90, 92, 93, 94, 95, 102, 103, 107, 110, 130, 133]);
+    given.extend([64, 68, 69, 74, 77, 90, 92, 93, 94, 95, 102, 103, 107, 110, 130, 133, 135]);
     given.sort_unstable();
     given.dedup();
     let known = (64..=u16::MAX).filter(|kind| lockstep_record::Kind(*kind).name().is_some());

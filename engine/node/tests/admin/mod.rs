@@ -1,8 +1,9 @@
-//! Admin commands on complete nodes: definitions, features, funds and forwarding.
+//! Admin commands on complete nodes: definitions, days, features, funds and forwarding.
 
 mod apply;
 mod audit;
 mod capacity;
+mod days;
 mod definition;
 mod features;
 mod forwarding;

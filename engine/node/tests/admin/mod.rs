@@ -8,6 +8,7 @@ mod definition;
 mod features;
 mod forwarding;
 mod named_rules;
+mod pages;
 mod payouts;
 mod preset;
 mod rules;

@@ -6,8 +6,6 @@ use crate::support::fixture::{Fixture, plan, stop_cleanly};
 use crate::support::process::run;
 use crate::support::raw::{Raw, bid, order};
 use crate::venue::{VenueDir, VenueOptions};
-use lockstep_admin_api::client::AdminClient;
-use lockstep_admin_api::protocol::{BookView, Command, ShowBook};
 use lockstep_record::Scale;
 use lockstep_record::Side;
 use lockstep_runtime::notation::Decimal;
@@ -263,31 +261,6 @@ fn show_book_paginates_to_last_level() {
     assert_eq!((&asks[0]["orders"], &asks[0]["quantity"]), (&Value::Null, &"60000".into()));
     assert_eq!((&asks[1]["orders"], &asks[1]["quantity"]), (&1.into(), &"100".into()));
     assert!(good(directory, &["show", "book", "AAPL"]).contains("many"));
-    let mut operator = AdminClient::connect(&directory.admin_socket()).expect("a socket");
-    let mut ask = |bids_below: Option<u64>, asks_above: Option<u64>| -> BookView {
-        let real = |units| Decimal::price(units, Scale::DEFAULT);
-        let show = ShowBook {
-            symbol: "AAPL".to_owned(),
-            levels: 3,
-            bids_below: bids_below.map(real),
-            asks_above: asks_above.map(real),
-        };
-        operator.ask(Command::ShowBook(show), None).expect("a book")
-    };
-    let prices = |levels: &[lockstep_admin_api::protocol::LevelView]| -> Vec<u64> {
-        levels.iter().map(|level| units(level.price)).collect()
-    };
-    // Continues from a price without orders, and from the last price.
-    let book = ask(Some(price(1_147) - 50), Some(305_000));
-    assert_eq!(prices(&book.bids), [price(1_148), price(1_149)]);
-    assert_eq!(prices(&book.asks), [310_000]);
-    for lowest in [0, 1] {
-        let book = ask(Some(lowest), Some(u64::MAX / 2));
-        assert_eq!((book.bids.len(), book.asks.len()), (0, 0));
-    }
-    let book = ask(Some(u64::MAX / 2), Some(0));
-    assert_eq!(prices(&book.bids), [price(0), price(1), price(2)]);
-    assert_eq!(prices(&book.asks), [300_000, 310_000]);
     stop_cleanly(venue);
 }
 

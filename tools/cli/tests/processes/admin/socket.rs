@@ -6,7 +6,7 @@ use crate::support::process::{binary, run};
 use crate::support::raw::{Raw, Witness, bid};
 use crate::venue::{VenueDir, VenueOptions};
 use lockstep_admin_api::client::AdminClient;
-use lockstep_admin_api::protocol::{Command, InstrumentView, ShowOrders};
+use lockstep_admin_api::protocol::{Command, InstrumentView};
 use lockstep_venue_runner::child::WithDeadline;
 use serde_json::Value;
 use std::io::{Read, Write};
@@ -71,38 +71,6 @@ fn show_commands_report_venue_state() {
     bad(directory, &["show", "book", "AAPL", "--levels", "0"], 2, "levels");
     stop_cleanly(venue);
     assert!(!directory.admin_socket().exists(), "the socket is removed at shutdown");
-}
-
-/// Orders are paginated. A page continues after the last order of the previous page, even if that
-/// order has since been cancelled.
-#[test]
-fn order_pagination_survives_cancels() {
-    let (fixture, venue) = Fixture::serving(plan());
-    let directory = &fixture.directory;
-    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
-    for user_ref in 1..=50 {
-        client.message(&bid(user_ref));
-        client.receive_for(b'A', user_ref);
-    }
-    let mut operator = AdminClient::connect(&directory.admin_socket()).expect("a socket");
-    let mut page = |after| -> lockstep_admin_api::protocol::OrdersView {
-        let ask = ShowOrders { session: 1.into(), after, limit: Some(20) };
-        operator.ask(Command::ShowOrders(ask), None).expect("orders")
-    };
-    let first = page(None);
-    assert_eq!(first.orders.len(), 20);
-    // Cancels the last order of the first page and the one after it.
-    for user_ref in [20, 21] {
-        client.message(&crate::support::raw::cancel(user_ref));
-        client.receive_for(b'C', user_ref);
-    }
-    let second = page(first.next);
-    let refs: Vec<u32> = second.orders.iter().map(|o| o.user_ref).collect();
-    assert_eq!(refs, (22..=41).collect::<Vec<u32>>());
-    let third = page(second.next);
-    assert_eq!(third.orders.len(), 9);
-    assert_eq!(third.next, None);
-    stop_cleanly(venue);
 }
 
 #[test]

@@ -1,7 +1,15 @@
 //! A definition file takes effect entirely or not at all, also across a failover.
 
+use crate::support::client::Client;
+use crate::support::environment::SECRET_HASH;
 use crate::support::harness::Cluster;
-use lockstep_admin_api::protocol::{ApplyDefinition, Command, CommandResult, Outcome, RecordOutcome, Reply};
+use crate::support::login::log_in;
+use lockstep_admin_api::protocol::{
+    ApplyDefinition, Command, CommandResult, Outcome, ProblemCode, RecordOutcome, Reply,
+};
+use lockstep_config::{HashCost, hash_password};
+use lockstep_wire::soup::Password;
+use serde_json::json;
 
 /// Enough instruments for several batches.
 const INSTRUMENTS: u64 = 300;
@@ -102,4 +110,85 @@ fn a_sign_up_refuses_an_apply_only_if_it_changes_the_difference() {
     assert_eq!(apply(&mut cluster, unrelated).records, [], "it is repeatable");
     let refused = cluster.command(leader, Command::ApplyDefinition(related));
     assert!(matches!(&refused, Outcome::Error(it) if it.message.contains("has changed since")), "{refused:?}");
+}
+
+const USERS: [&str; 4] = ["ALICE", "BOB", "CAROL", "DORA"];
+
+/// A cluster with the sessions 1 to 4 of [`USERS`], and its leader.
+fn with_four_users() -> (Cluster, usize) {
+    // Test clients send no heartbeats, and a timeout must not close their connections.
+    let mut cluster = Cluster::with(|config| config.network.peer_timeout_ms = 600_000);
+    let leader = cluster.await_leader();
+    for user in &USERS[2..] {
+        let session = json!({"user": user, "firm": "ACME", "password_argon2id": SECRET_HASH});
+        cluster.admin(leader, &json!({"define_session": session}).to_string());
+    }
+    (cluster, leader)
+}
+
+fn session(id: u32, user: &str, firm: &str, hash: &str) -> String {
+    format!("[[session]]\nid = {id}\nuser = {user:?}\nfirm = {firm:?}\npassword_argon2id = {hash:?}\n")
+}
+
+fn other_hash() -> String {
+    hash_password(&Password::new("other").unwrap(), HashCost::CHEAP).unwrap()
+}
+
+fn log_in_as(cluster: &mut Cluster, at: usize, user: &str) -> Client {
+    let client = log_in(cluster, at, user, ([b' '; 10], 1));
+    assert!(client.is_logged_in, "{user} was refused");
+    client
+}
+
+/// Regression: an operator swapped two users in the file by mistake. Parts of the file took effect, and neither user
+/// could log in.
+#[test]
+fn a_file_with_an_error_changes_no_login() {
+    let (mut cluster, leader) = with_four_users();
+    let before = cluster.admin(leader, r#""show_sessions""#);
+    let entries = [(3, "carol", "ACME"), (1, "bob", "BETA"), (2, "alice", "ACME")];
+    let file = entries.map(|(id, user, firm)| session(id, user, firm, &other_hash())).concat();
+    let Outcome::Error(refused) = cluster.command(leader, Command::ApplyDefinition(request(&file))) else {
+        panic!("the file was accepted");
+    };
+    assert_eq!(refused.code, ProblemCode::Configuration);
+    for part in ["new.toml: line ", "session BOB: id = 1", "under id 2"] {
+        assert!(refused.message.contains(part), "{refused:?}");
+    }
+    assert_eq!(cluster.admin(leader, r#""show_sessions""#), before);
+    USERS.iter().for_each(|user| drop(log_in_as(&mut cluster, leader, user)));
+}
+
+/// Regression: a user that was removed, or whose session was reassigned, stayed connected and kept trading. No command
+/// could disconnect it.
+#[test]
+fn a_removed_reassigned_or_disconnected_user_loses_its_connection() {
+    let (mut cluster, leader) = with_four_users();
+    let await_close = |cluster: &mut Cluster, client: &mut Client| {
+        cluster.run("the end of the connection", |_| {
+            client.poll();
+            client.is_disconnected
+        });
+        assert!(!client.has_ended, "the trading session is not over");
+    };
+    let [mut alice, mut bob, mut carol, mut dora] = USERS.map(|user| log_in_as(&mut cluster, leader, user));
+    let rest = "[[firm]]\ncode = \"ACME\"\n[[firm]]\ncode = \"BETA\"\n[[instrument]]\nsymbol = \"AAAA\"\n";
+    let file = session(1, "alice", "ACME", &other_hash()) + &session(3, "carol", "ACME", SECRET_HASH) + rest;
+    apply(&mut cluster, ApplyDefinition { prune: true, ..request(&file) });
+    let sessions = cluster.admin(leader, r#""show_sessions""#);
+    assert_eq!([0, 1, 2, 3].map(|at| sessions[at]["connected"] == true), [true, false, true, false], "{sessions}");
+    cluster.admin(leader, r#"{"define_session":{"id":3,"user":"emil","rename":true}}"#);
+    [&mut bob, &mut carol, &mut dora].into_iter().for_each(|client| await_close(&mut cluster, client));
+
+    // A password change does not disconnect the user.
+    let change = json!({"id": 1, "cancel_on_disconnect": true, "password_argon2id": SECRET_HASH});
+    cluster.admin(leader, &json!({"define_session": change}).to_string());
+    alice.order(1, b'B');
+    cluster.run("the order", |_| alice.poll().ends_with(b"A"));
+    for _ in 0..2 {
+        let result = cluster.admin(leader, r#"{"disconnect_session":{"session":"alice"}}"#);
+        assert_eq!(result["records"][0]["outcome"], "applied");
+    }
+    await_close(&mut cluster, &mut alice);
+    assert_eq!(log_in_as(&mut cluster, leader, "ALICE").poll(), b"SAC");
 }

@@ -2,7 +2,7 @@
 //!
 //! Users T1 to T4 have different passwords here, so a successful login shows which password is valid.
 
-use crate::support::admin::{admin, apply, good, json};
+use crate::support::admin::{admin, apply, bad, good, json};
 use crate::support::fixture::{Fixture, plan, stop_cleanly};
 use crate::support::process::run;
 use crate::support::raw::{Packet, Raw, bid, login_packet};
@@ -77,26 +77,6 @@ fn assert_logins(venue: &VenueProcess, good: &[(&str, &str)], bad: &[(&str, &str
     }
 }
 
-/// Regression: an operator swapped two users in the file by mistake. Parts of the file took effect, and neither user
-/// could log in.
-#[test]
-fn a_file_with_an_error_changes_no_login() {
-    let fixture = Fixture::formatted(plan());
-    let directory = &fixture.directory;
-    let mut file = File::new(directory);
-    file.write(&USERS);
-    let venue = fixture.start();
-    file.write(&[(3, "T3", "NEW"), (1, "T2", "ONE"), (2, "T1", "TWO")]);
-    let config = directory.config();
-    let refused = admin(directory, &["--yes", "apply", config.to_str().expect("UTF-8")]);
-    let printed = String::from_utf8_lossy(&refused.stderr);
-    assert_eq!(refused.status.code(), Some(10), "{printed}");
-    let parts = ["venue.toml: line ", "session T2: id = 1", "under id 2"];
-    assert!(parts.iter().all(|it| printed.contains(it)), "{printed}");
-    assert_logins(&venue, &[("T1", "ONE"), ("T2", "TWO"), ("T3", "THREE")], &[("T1", "TWO"), ("T3", "NEW")]);
-    stop_cleanly(venue);
-}
-
 /// Regression: the difference was empty although the file changed which users could log in.
 #[test]
 fn changed_logins_are_shown_but_never_a_hash() {
@@ -116,6 +96,10 @@ fn changed_logins_are_shown_but_never_a_hash() {
     apply(directory, &["--yes", "--prune"]);
     assert_logins(&venue, &[("T2", "TWO")], &[("T4", "FOUR")]);
     let export = good(directory, &["export"]);
+
+    // The ids contradict the venue, so the node refuses the file.
+    file.write(&[(1, "T2", "ONE"), (2, "T1", "TWO")]);
+    bad(directory, &["--yes", "apply", directory.config().to_str().expect("UTF-8")], 10, "venue.toml: line ");
     let log = stop_cleanly(venue).log;
     for text in [shown, response, export, log] {
         assert!(!text.contains("$argon2"), "{text}");
@@ -183,45 +167,4 @@ fn check_config_refuses_what_the_state_machine_would() {
         assert_eq!(output.status.code(), Some(10), "{printed}");
         assert!(printed.contains(&error), "{printed}");
     }
-}
-
-/// Regression: a user that was removed, or whose session was reassigned, stayed connected and kept
-/// trading. No command could disconnect it.
-#[test]
-fn a_removed_reassigned_or_disconnected_user_loses_its_connection() {
-    let fixture = Fixture::formatted(plan());
-    let directory = &fixture.directory;
-    let mut file = File::new(directory);
-    file.write(&USERS);
-    let venue = fixture.start();
-    let log_in = |user, password| {
-        let mut client = Raw::connect(venue.address);
-        client.send(&login_packet(&Login::new(user, password, 1).expect("a login")));
-        assert!(matches!(client.next_packet(), Packet::Accepted(_)));
-        client
-    };
-    let is_closed = |client: &mut Raw| {
-        // The trading session is not over, so there is no End of Session.
-        assert!(!client.receive_until_closed().contains(&Packet::EndOfSession));
-    };
-    let [mut one, mut two, mut three, mut four] = USERS.map(|(_, user, password)| log_in(user, password));
-    file.write(&[(1, "T1", "NEW"), (3, "T3", "THREE")]);
-    apply(directory, &["--yes", "--prune"]);
-    let sessions = json(directory, &["show", "sessions"]);
-    let connected = [0, 1, 2, 3].map(|at| sessions[at]["connected"] == true);
-    assert_eq!(connected, [true, false, true, false], "{sessions}");
-    good(directory, &["define", "session", "--id", "3", "--user", "THIRD", "--rename"]);
-    for client in [&mut two, &mut three, &mut four] {
-        is_closed(client);
-    }
-    // A password change does not disconnect the user.
-    good(directory, &["define", "session", "--id", "1", "--cancel-on-disconnect"]);
-    one.message(&bid(1));
-    one.receive_for(b'A', 1);
-    for _ in 0..2 {
-        good(directory, &["disconnect", "--session", "T1"]);
-    }
-    is_closed(&mut one);
-    log_in("T1", "NEW").receive_for(b'C', 1);
-    stop_cleanly(venue);
 }

@@ -1,8 +1,10 @@
 //! Capacities grow while a cluster trades, and only as far as every node can hold them.
 
 use crate::support::client::Client;
+use crate::support::days::single_node;
 use crate::support::harness::Cluster;
-use crate::support::leadership::switch_to;
+use crate::support::leadership::{fail_over, switch_to};
+use crate::support::login::log_in;
 use crate::support::membership::trade_until;
 use crate::support::site::{STANDBY, Venue};
 use lockstep_admin_api::protocol::{
@@ -50,7 +52,8 @@ fn restart_with_memory(cluster: &mut Cluster, at: usize, bytes: u64) {
 }
 
 /// Carol logs in at the node at `at`, is sent her whole stream again, and buys from Bob for the `trades`-th time.
-fn carol_trades(cluster: &mut Cluster, at: usize, trades: u32) {
+/// Returns her messages.
+fn carol_trades(cluster: &mut Cluster, at: usize, trades: u32) -> Vec<Vec<u8>> {
     cluster.run("a leader", |cluster| cluster.leader() == Some(at));
     let address = cluster.nodes[at].address();
     let connect = |user| Client::connect(&cluster.network, address, user, Vec::new());
@@ -66,6 +69,7 @@ fn carol_trades(cluster: &mut Cluster, at: usize, trades: u32) {
         bob.poll();
         carol.poll().iter().filter(|kind| **kind == b'E').count() == trades as usize
     });
+    carol.messages
 }
 
 /// Regression: `sessions_max` could only be raised by stopping all voters. The standby ran on with its old tables.
@@ -85,17 +89,24 @@ fn a_session_above_the_old_capacity_is_served_by_every_node_without_a_restart() 
     venue.trade();
     let cluster = &mut venue.cluster;
     assert_eq!(cluster.view(leader).term, term);
-    carol_trades(cluster, leader, 1);
+    let before = carol_trades(cluster, leader, 1);
+
+    let dead = leader;
+    let leader = fail_over(cluster);
+    assert!(carol_trades(cluster, leader, 2).starts_with(&before));
+    cluster.nodes[dead].start();
+    cluster.await_convergence();
+    cluster.run_for(REPORTED);
 
     let switched = cluster.command(leader, switch_to(4));
     assert!(matches!(switched, Outcome::Ok(_)), "{switched:?}");
-    carol_trades(cluster, STANDBY, 2);
+    carol_trades(cluster, STANDBY, 3);
 
     // Its file still has the first capacity.
     cluster.stop(STANDBY);
     assert_eq!(cluster.nodes[STANDBY].config.capacity.sessions_max, 8);
     cluster.nodes[STANDBY].start();
-    carol_trades(cluster, STANDBY, 3);
+    carol_trades(cluster, STANDBY, 4);
 }
 
 #[test]
@@ -229,4 +240,17 @@ fn slow_growth_causes_no_election_and_disconnects_no_client() {
     cluster.trade(&mut clients, 2);
     assert_eq!(cluster.view(leader).term, term);
     assert_eq!(capacity(&mut cluster, leader).open_orders_max, 200_000);
+}
+
+#[test]
+fn a_lower_capacity_in_the_file_has_no_effect() {
+    let mut venue = single_node(|_| ());
+    log_in(&mut venue, 0, "ALICE", ([b' '; 10], 1));
+    venue.stop(0);
+    venue.nodes[0].config.capacity.open_orders_max = 10;
+    venue.nodes[0].start();
+    let mut alice = log_in(&mut venue, 0, "ALICE", ([b' '; 10], 1));
+    (1..=20).for_each(|number| alice.order(number, b'B'));
+    venue.run("20 accepted orders", |_| alice.poll().ends_with(&[b'A'; 20]));
+    assert_eq!(capacity(&mut venue, 0).open_orders_max, 1_000);
 }

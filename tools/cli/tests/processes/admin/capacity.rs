@@ -1,17 +1,12 @@
-//! Raises the capacities of a cluster of real processes.
+//! `memory.state_bytes_max` limits the capacities: what the commands, `serve` and `doctor` report.
 
 use crate::cluster::Cluster;
 use crate::support::admin::{bad, good, json};
-use crate::support::cluster::{CLUSTER, NODES, kill_leader, leader, leader_client};
+use crate::support::cluster::{CLUSTER, NODES, leader};
 use crate::support::fixture::{Fixture, assert_exit, plan, stop_cleanly};
 use crate::support::process::{binary, shell, succeed};
-use crate::support::raw::bid;
-use crate::support::wait::{TIMEOUT, wait_until};
+use crate::support::wait::wait_until;
 use crate::venue::{VenueDir, VenueOptions};
-use lockstep_config::{HashCost, hash_password};
-use lockstep_wire::soup::Password;
-
-const SESSION: u32 = 70_000;
 
 fn set_memory(directory: &VenueDir, size: &str) {
     let text = std::fs::read_to_string(directory.config()).expect("the file");
@@ -21,48 +16,19 @@ fn set_memory(directory: &VenueDir, size: &str) {
 }
 
 #[test]
-fn a_raise_waits_for_the_smallest_node_and_survives_a_failover() {
+fn a_refused_raise_and_show_capacity_name_the_smallest_node() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let cluster = Cluster::create(binary(), temporary.path(), NODES, &plan(), CLUSTER);
     let mut cluster = cluster.expect("three nodes");
-    let small = cluster.nodes[2].directory.clone();
-    set_memory(&small, "64MiB");
+    set_memory(&cluster.nodes[2].directory, "64MiB");
     (0..NODES).for_each(|at| cluster.start(at).expect("a node listens"));
-    let await_report = |cluster: &Cluster, bytes: u64| {
-        wait_until("the report of node 3", || {
-            let leading = &leader(cluster).directory;
-            json(leading, &["show", "capacity"])["nodes"][2]["state_bytes_max"] == bytes
-        });
-    };
-    await_report(&cluster, 64 << 20);
-    let id = SESSION.to_string();
-    let raise = ["--yes", "set-capacity", "--sessions-max", &id];
+    wait_until("the report of node 3", || {
+        json(&leader(&cluster).directory, &["show", "capacity"])["nodes"][2]["state_bytes_max"] == 64 << 20
+    });
+    let raise = ["--yes", "set-capacity", "--sessions-max", "70000"];
     bad(&leader(&cluster).directory, &raise, 1, "node 3: the capacities need");
     let shown = good(&leader(&cluster).directory, &["show", "capacity"]);
     assert!(shown.contains("64 MiB") && shown.contains("limits the capacities"), "{shown}");
-
-    cluster.stop(2).expect("an exit");
-    set_memory(&small, "256MiB");
-    cluster.start(2).expect("the node listens");
-    await_report(&cluster, 256 << 20);
-    good(&leader(&cluster).directory, &raise);
-    let password = Password::new(&small.password).expect("a password");
-    let hash = hash_password(&password, HashCost::CHEAP).expect("a hash");
-    let user = VenueDir::user(SESSION);
-    let define = ["define", "session", "--id", &id, "--user", &user, "--firm", "DEMO"];
-    good(&leader(&cluster).directory, &[&define[..], &["--password-argon2id", &hash]].concat());
-    let mut client = leader_client(&cluster, SESSION, 1);
-    client.message(&bid(1));
-    let accepted = client.receive_for(b'A', 1);
-
-    // No file has the new capacity or the session.
-    let first = kill_leader(&mut cluster);
-    let mut client = leader_client(&cluster, SESSION, 1);
-    assert_eq!(client.receive_for(b'A', 1), accepted);
-    client.message(&bid(2));
-    client.receive_for(b'A', 2);
-    cluster.start(first).expect("the node listens");
-    cluster.await_converged(TIMEOUT).expect("equal states");
 }
 
 /// Capacities are never lowered, so a venue that its node cannot hold must not be created.

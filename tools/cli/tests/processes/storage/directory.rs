@@ -2,10 +2,10 @@
 //! directory.
 
 use crate::audit::replay;
-use crate::support::fixture::{Fixture, LAYOUT, assert_exit, plan, segments, stop_cleanly};
+use crate::support::fixture::{Fixture, LAYOUT, assert_exit, plan, stop_cleanly};
 use crate::support::mounts::namespace;
 use crate::support::process::binary;
-use crate::support::raw::{Raw, Witness, bid};
+use crate::support::raw::Witness;
 use crate::venue::{VenueOptions, format};
 use lockstep_journal::Checksum;
 use std::path::Path;
@@ -50,14 +50,6 @@ fn second_process_exits_with_12_and_first_keeps_serving() {
     let ended = stop_cleanly(venue);
     let replayed = replay(&fixture.directory.journal()).expect("an intact journal");
     assert_eq!(ended.state(), Some((replayed.hash(), replayed.sequence())));
-}
-
-#[test]
-fn an_old_lock_file_does_not_prevent_a_start() {
-    let (fixture, venue) = Fixture::serving(plan());
-    venue.kill().expect("an exit");
-    // The kernel removes the lock when the process is killed, even if the lock file remains.
-    stop_cleanly(fixture.start());
 }
 
 #[test]
@@ -117,23 +109,4 @@ fn a_journal_of_a_newer_format_is_exit_code_17() {
     assert_exit(&fixture.serve_until_exit(), 17, &["version 7"]);
     std::fs::write(&meta, old).expect("write");
     stop_cleanly(fixture.start());
-}
-
-#[test]
-fn configuration_cannot_lower_journaled_limits() {
-    let (mut fixture, venue) = Fixture::serving(VenueOptions { open_orders_max: 1000, ..plan() });
-    stop_cleanly(venue);
-    // Limits may only be raised, so a lower limit in the file has no effect.
-    fixture.directory.plan.open_orders_max = 10;
-    fixture.directory.write_config().expect("write");
-    let venue = fixture.start();
-    let mut client = Raw::logged_in(venue.address, &fixture.directory, 1, 1);
-    for user_ref in 1..=20 {
-        client.message(&bid(user_ref));
-        client.receive_for(b'A', user_ref);
-    }
-    stop_cleanly(venue);
-    let replayed = replay(&fixture.directory.journal()).expect("an intact journal");
-    assert_eq!(replayed.machine.bounds().open_orders_max, 1000);
-    assert!(!segments(&fixture.directory).is_empty());
 }

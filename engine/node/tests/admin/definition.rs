@@ -4,6 +4,7 @@ use crate::support::client::Client;
 use crate::support::environment::{TEN_O_CLOCK_NS, config_text};
 use crate::support::harness::Cluster;
 use crate::support::leadership::fail_over;
+use crate::support::site::{STANDBY, Venue};
 use lockstep_config::{Config, DayConfig, HashCost, TimeOfDay, hash_password};
 use lockstep_wire::soup::Password;
 use serde_json::Value;
@@ -181,4 +182,36 @@ fn different_and_empty_files_change_nothing() {
         fail_over(&mut cluster);
         cluster.nodes[dead].start();
     }
+}
+
+/// Regressions: a restart listed the instruments of its file again, and a promotion applied the standby's stale file.
+#[test]
+fn a_restart_and_a_promotion_apply_no_stale_file() {
+    let mut venue = Venue::with_standby();
+    let cluster = &mut venue.cluster;
+    set_password(cluster, 1, &hash("other"));
+    let definition = |cluster: &mut Cluster| {
+        let logins = ["ALICE", "BOB"].map(|user| can_log_in(cluster, user));
+        let leader = cluster.await_leader();
+        (logins, cluster.admin(leader, r#""export_definition""#)["text"].as_str().unwrap().to_owned())
+    };
+    let expected = definition(cluster);
+    assert_eq!(expected.0, [false, true]);
+    cluster.await_convergence();
+
+    // The files have the old password, another lot size and calendar, and one more instrument.
+    for node in &mut cluster.nodes {
+        let more = "lot_size = 100\n[[instrument]]\nid = 4\nsymbol = \"RAIN\"\n";
+        node.config.instruments = Config::parse(&config_text(node.address().ip(), more)).unwrap().instruments;
+        node.config.day = toml::from_str("opening = \"operator\"\ntime_zone = \"Asia/Tokyo\"").unwrap();
+    }
+    restart_all(cluster);
+    assert_eq!(definition(cluster), expected);
+    cluster.await_convergence();
+    venue.cluster.nodes[STANDBY].running = None;
+    venue.lose_site();
+    venue.cluster.nodes[STANDBY].start();
+    venue.cluster.run_for(Duration::from_secs(2));
+    venue.promote("the site burned").unwrap();
+    assert_eq!(definition(&mut venue.cluster), expected);
 }

@@ -2,18 +2,15 @@
 //! there.
 
 use crate::cluster::Cluster;
-use crate::support::admin::{admin, bad, good, json};
-use crate::support::cluster::{add_standby, await_follower, await_leader, leader, promote, status, three_nodes};
+use crate::support::admin::{admin, bad, good};
+use crate::support::cluster::{add_standby, await_leader, status, three_nodes};
 use crate::support::fixture::{Fixture, plan, stop_cleanly};
 use crate::support::process::{binary, run};
 use crate::support::raw::{Packet, Raw, bid, login_packet};
-use crate::support::wait::{TIMEOUT, wait_until};
+use crate::support::wait::TIMEOUT;
 use crate::venue::VenueDir;
 use lockstep_config::{Config, HashCost, hash_password};
-use lockstep_venue_runner::child::WithDeadline;
-use lockstep_venue_runner::time_zone::noon_zone;
 use lockstep_wire::soup::{Login, Password};
-use serde_json::Value;
 use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
@@ -50,98 +47,30 @@ fn is_accepted(address: SocketAddr, user: &str, password: &str) -> bool {
     matches!(client.next_packet(), Packet::Accepted(_))
 }
 
-/// Everything that a file could change, except passwords.
-fn definition(directory: &VenueDir) -> Vec<Value> {
-    let pick = |view: &[&str], keys: &[&str]| -> Value {
-        let shown = json(directory, view);
-        let entries = shown.as_array().cloned().unwrap_or(vec![shown]);
-        let field = |entry: &Value, key: &str| entry.get(key).cloned().expect(key);
-        let fields = |entry| keys.iter().map(|key| field(entry, key)).collect::<Value>();
-        entries.iter().map(fields).collect()
-    };
-    vec![
-        pick(&["show", "day"], &["opening", "midnight"]),
-        pick(&["show", "firms"], &["id", "code"]),
-        pick(&["show", "sessions"], &["id", "user", "firm", "has_password"]),
-        pick(&["show", "instruments"], &["id", "symbol", "lot_size", "retired"]),
-    ]
-}
-
-/// Regressions: a restart listed the instruments of its file again, a failover revived a revoked password and changed
-/// the calendar, and a promotion applied the standby's stale file.
 #[test]
-fn definition_survives_restart_failover_and_promotion_with_other_files() {
+fn each_node_warns_once_if_its_file_differs_from_the_venue() {
     let temporary = tempfile::tempdir().expect("temporary directory");
     let mut cluster = three_nodes(temporary.path());
-    let standby = add_standby(&mut cluster, 4);
-    let directories: Vec<_> = cluster.nodes.iter().map(|n| n.directory.clone()).collect();
-    let old = directories[0].password.clone();
-    cluster.await_converged(TIMEOUT).expect("equal states");
-    for directory in &directories {
-        // A node compares its file with the seeded venue before it serves the next request.
-        status(directory);
-        status(directory);
-        assert_eq!(warnings(directory), 0);
-    }
-    for change in [
-        &*format!("session --id 1 --password-argon2id {}", hash("new")),
-        "session --id 2 --password-argon2id none",
-        "instrument --id 1 --lot-size 5",
-    ] {
-        let words: Vec<_> = ["define"].into_iter().chain(change.split(' ')).collect();
-        good(&leader(&cluster).directory, &words);
-    }
-    let expected = definition(&leader(&cluster).directory);
-    cluster.await_converged(TIMEOUT).expect("equal states");
-
-    // One voter has no definition. The other files have the old passwords, another lot size and calendar, and one more
-    // instrument. None contradicts an id or a name, because such a file could not be applied anyway.
-    let empty = await_follower(&cluster);
-    for (at, directory) in directories.iter().enumerate() {
-        cluster.stop(at).expect("an exit");
-        edit(directory, |text| {
-            if at == empty {
-                without_definition(text)
-            } else {
-                let text = text.replace("\"AAPL\"", "\"AAPL\"\nlot_size = 100");
-                let text = text + "[[instrument]]\nid = 4\nsymbol = \"RAIN\"\n";
-                text.replace(noon_zone(), "Asia/Tokyo").replace("[day]\n", "[day]\nopening = \"operator\"\n")
-            }
-        });
-    }
-    let check = |cluster: &Cluster, at: usize| {
-        assert_eq!(definition(&directories[at]), expected, "node {}", at + 1);
-        let logins = [("T1", "new"), ("T3", &old), ("T1", &old), ("T2", &old)];
-        let address = cluster.nodes[at].clients;
-        let accepted = logins.map(|(user, password)| is_accepted(address, user, password));
-        assert_eq!(accepted, [true, true, false, false], "node {}", at + 1);
+    add_standby(&mut cluster, 4);
+    let warnings_by_node = |cluster: &mut Cluster| {
+        await_leader(cluster);
+        cluster.await_converged(TIMEOUT).expect("equal states");
+        Vec::from_iter(cluster.nodes.iter().map(|node| {
+            // A node compares its file with the seeded venue before it serves the next request.
+            status(&node.directory);
+            status(&node.directory);
+            warnings(&node.directory)
+        }))
     };
+    assert_eq!(warnings_by_node(&mut cluster), [0; 4]);
+
+    (0..4).for_each(|at| drop(cluster.stop(at).expect("an exit")));
+    edit(&cluster.nodes[0].directory, without_definition);
+    for node in &cluster.nodes[1..] {
+        edit(&node.directory, |text| text.replace("\"AAPL\"", "\"AAPL\"\nlot_size = 100"));
+    }
     (0..4).for_each(|at| cluster.start(at).expect("a node listens"));
-    let first = await_leader(&cluster);
-    check(&cluster, first);
-    for (at, directory) in directories.iter().enumerate() {
-        assert_eq!(warnings(directory), usize::from(at != empty), "node {}", at + 1);
-    }
-
-    cluster.kill(first).expect("SIGKILL");
-    let next = await_leader(&cluster);
-    check(&cluster, next);
-    if first != empty && next != empty {
-        let to = (empty + 1).to_string();
-        let mut transfer = crate::support::cluster::cluster_command(&directories[next], &["transfer", &to]);
-        wait_until("the node without a definition leads", || {
-            transfer.output_in_time().expect("the binary runs");
-            await_leader(&cluster) == empty
-        });
-        check(&cluster, empty);
-    }
-
-    cluster.await_converged(TIMEOUT).expect("equal states");
-    (0..4).for_each(|at| cluster.kill(at).expect("SIGKILL"));
-    cluster.start(standby).expect("the standby listens");
-    promote(&cluster, standby);
-    assert_eq!(await_leader(&cluster), standby);
-    check(&cluster, standby);
+    assert_eq!(warnings_by_node(&mut cluster), [0, 1, 1, 1]);
 }
 
 fn files(directory: &Path) -> Vec<PathBuf> {

@@ -74,6 +74,12 @@ impl Venue {
         }
     }
 
+    #[track_caller]
+    fn apply(&mut self, command: &str) {
+        let response = self.execute("ann", command).unwrap();
+        assert_eq!(response["records"][0]["outcome"], "applied", "{response}");
+    }
+
     /// Returns the text that an operator sees: the notes of an applied command, or the reason for
     /// its refusal.
     #[track_caller]
@@ -290,4 +296,36 @@ fn a_revert_that_needs_two_operators_shows_the_value_that_it_restores() {
     assert_eq!(shown["pending"]["feature"]["value"], "999999");
     let confirm = r#"{"confirm_feature":{"name":"quantity_max"}}"#;
     assert_contains(&venue.output(ben, confirm), &["for AAAA is 999999; it was 500"]);
+}
+
+/// Regression: an instrument lost the only override under which one lot of it could trade.
+#[test]
+fn the_revert_of_a_needed_override_is_refused() {
+    let mut venue = Venue::new("");
+    let limit = |fields: &str| format!(r#"{{"activate_feature":{{"name":"quantity_max",{fields}}}}}"#);
+    venue.apply(&limit(r#""value":"99""#));
+    venue.apply(&limit(r#""value":"600","symbol":"AAAA""#));
+    venue.apply(r#"{"define_instrument":{"id":1,"lot_size":100}}"#);
+    let revert = r#"{"revert_feature":{"name":"quantity_max","symbol":"AAAA"}}"#;
+    assert_contains(&venue.execute("ann", revert).unwrap_err(), &["AAAA could not trade", "99"]);
+    venue.apply(&limit(r#""value":"100""#));
+    venue.apply(revert);
+}
+
+/// Regression: while a finalisation waited for the second operator, a guard changed the value, and the confirmation
+/// made that value permanent.
+#[test]
+fn a_stale_finalisation_is_refused() {
+    let mut venue = Venue::new("");
+    venue.apply(r#"{"activate_feature":{"name":"price_max","value":"500"}}"#);
+    let guard = r#"{"counts":"rejects","threshold":0,"window_ns":3600000000000,"firms":1}"#;
+    venue.apply(&format!(r#"{{"activate_feature":{{"name":"price_max","value":"0.01","guards":[{guard}]}}}}"#));
+    venue.apply(r#"{"set_feature_operators":{"operators":2}}"#);
+    venue.apply(r#"{"finalise_feature":{"name":"price_max"}}"#);
+    let address = venue.run("an address", |venue| venue.node.status.listening().map(|(address, _)| address));
+    let mut client = Client::connect(&venue.network, address, "ALICE", Vec::new());
+    client.order(1, b'B');
+    venue.run("the reject", |_| client.poll().contains(&b'J').then_some(()));
+    let refusal = venue.execute("ann", r#"{"confirm_feature":{"name":"price_max"}}"#).unwrap_err();
+    assert_contains(&refusal, &["has changed since", "500.00 now"]);
 }

@@ -235,36 +235,6 @@ fn activation_waits_for_second_operator() {
     stop_cleanly(venue);
 }
 
-/// Regressions: while a finalisation waited for the second operator, a guard changed the value, and
-/// the confirmation made that value permanent. And an instrument lost the only override under which
-/// one lot of it could trade.
-#[test]
-fn stale_finalisation_and_revert_of_needed_override_are_rejected() {
-    let (fixture, venue) = Fixture::serving(plan());
-    let directory = &fixture.directory;
-    good(directory, &["activate", "quantity_max=99"]);
-    good(directory, &["activate", "quantity_max=600", "--symbol", "AAPL"]);
-    let lot = ["--yes", "define", "instrument", "--id", "1", "--lot-size", "100"];
-    crate::support::admin::good(directory, &lot);
-    let revert = ["revert", "quantity_max", "--symbol", "AAPL"];
-    bad(directory, &revert, 1, &["AAPL could not trade", "99"]);
-    good(directory, &["activate", "quantity_max=100"]);
-    good(directory, &revert);
-
-    good(directory, &["activate", "price_max=500"]);
-    let guarded = ["activate", "price_max=0.01", "--guard", "rejects=0/1h,firms=1"];
-    good(directory, &guarded);
-    good(directory, &["operators", "2"]);
-    good(directory, &["finalise", "price_max", "--yes"]);
-    let mut client = Raw::logged_in(venue.address, directory, 1, 1);
-    client.message(&bid(1));
-    client.receive_for(b'J', 1);
-    let changed = ["has changed since", "500.00 now"];
-    bad(directory, &["confirm", "price_max", "--yes"], 1, &changed);
-    drop(client);
-    stop_cleanly(venue);
-}
-
 /// An order of a professional customer.
 fn professional_bid(user_ref: u32) -> Vec<u8> {
     let mut message = bid(user_ref);
@@ -317,6 +287,7 @@ fn irreversible_changes_need_confirmation_and_errors_are_one_line() {
         assert!(error.contains(remedy), "{arguments:?}: {error}");
         assert_eq!(error.lines().count(), 1, "{arguments:?}: {error}");
     }
+    good(directory, &["finalise", "instrument_limits", "--yes"]);
     drop(client);
     stop_cleanly(venue);
 }

@@ -21,6 +21,8 @@ fn assert_removed(cluster: &Cluster, at: usize) {
     assert!(exit.message.contains("cluster add"), "{exit}");
 }
 
+/// Regression: a host was destroyed with its disk. The node could not be replaced, so the cluster of three could not
+/// tolerate another failure.
 #[test]
 fn replacement_restores_fault_tolerance() {
     let mut cluster = Cluster::new();
@@ -50,6 +52,13 @@ fn replacement_restores_fault_tolerance() {
     let mut clients = cluster.log_in(clients.map(|client| client.messages));
     trades += 1;
     cluster.trade(&mut clients, trades);
+    // New clients read the same streams from their start.
+    let received = clients.map(|client| client.messages);
+    let mut clients = cluster.log_in(Default::default());
+    trades += 1;
+    cluster.trade(&mut clients, trades);
+    assert!(clients.iter().zip(&received).all(|(client, received)| client.messages.starts_with(received)));
+    cluster.await_convergence();
 
     // The replaced node returns with its old disk. It is notified of its removal, and exits.
     cluster.nodes[lost].may_exit = true;

@@ -1,79 +1,19 @@
-//! `lockstep cluster replace` with real processes: a node loses its disk and is replaced under
-//! load.
+//! New nodes with real processes: the state sync of a replacement, and a node that was formatted with a wrong key.
 
 use crate::cluster::Cluster;
-use crate::flow::Flow;
 use crate::support::admin::good;
 use crate::support::cluster::{
-    CLUSTER, NODES, await_follower, await_leader, cluster_command, kill_leader, leader, leader_client, start_cluster,
-    status,
+    CLUSTER, NODES, await_follower, await_leader, cluster_command, leader, leader_client, start_cluster, status,
 };
 use crate::support::fixture::{plan, segments};
 use crate::support::process::{assert_succeeds, binary};
 use crate::support::raw::{Raw, bid};
 use crate::support::snapshots::{fill_a_segment, small_segments, take_on_all};
-use crate::support::wait::{TIMEOUT, wait_until};
+use crate::support::wait::wait_until;
 use crate::venue::VenueDir;
 use lockstep_runtime::counters::CounterId;
 use lockstep_venue_runner::child::WithDeadline;
 use std::process::Command;
-use std::time::Duration;
-
-/// The test machine has two cores for three nodes and their clients.
-const RATE_PER_S: u64 = 1_000;
-
-/// Clients trade for a moment.
-fn trade(flow: &mut Flow) {
-    let load = Duration::from_millis(500);
-    flow.trade(load, RATE_PER_S, &mut |_| true).expect("trading");
-}
-
-/// Regression: a host was destroyed with its disk. The node could not be replaced, so the cluster of
-/// three could not tolerate another failure.
-#[test]
-fn replacement_under_load_restores_fault_tolerance() {
-    let temporary = tempfile::tempdir().expect("temporary directory");
-    let mut cluster = start_cluster(temporary.path(), &plan());
-    let mut flow = cluster.nodes[0].directory.flow(7).expect("clients");
-    let find_leader = |flow: &mut Flow, cluster: &Cluster| {
-        let address = flow.find_leader(&cluster.addresses(), TIMEOUT).expect("a leader");
-        cluster.node_at(address).expect("one of the nodes")
-    };
-    find_leader(&mut flow, &cluster);
-    trade(&mut flow);
-    let lost = await_follower(&cluster);
-    cluster.kill(lost).expect("an exit");
-    std::fs::remove_dir_all(cluster.nodes[lost].directory.data()).expect("a lost disk");
-
-    let number = (lost + 1).to_string();
-    let arguments = ["replace", &number, "--yes"];
-    let replace = cluster_command(&leader(&cluster).directory, &arguments).start();
-    let replace = replace.expect("the binary runs");
-    let has_printed = |flow: &mut Flow, text: &str| {
-        trade(flow);
-        replace.stdout().contains(text)
-    };
-    wait_until("the number of the new node", || has_printed(&mut flow, "Start node 4 now"));
-    let new = cluster.create_replacement(lost, 4).expect("a new node");
-    cluster.start(new).expect("the node listens");
-    wait_until("its promotion to voter", || has_printed(&mut flow, "node 4 is now a voter"));
-    assert_succeeds(replace);
-
-    // One of the two remaining nodes is the new one. No acknowledgement is lost.
-    trade(&mut flow);
-    kill_leader(&mut cluster);
-    flow.wait_down(TIMEOUT).expect("lost connections");
-    let next = find_leader(&mut flow, &cluster);
-    trade(&mut flow);
-    flow.drain(TIMEOUT).expect("responses");
-    let recorded = flow.totals().acknowledgements;
-    let address = cluster.nodes[next].clients;
-    let received = flow.reread_streams(address, TIMEOUT).expect("the same messages");
-    assert!(recorded > 100 && received >= recorded, "{received} of {recorded}");
-    flow.check_trades().expect("two sides of each trade");
-    flow.log_out(TIMEOUT).expect("logout");
-    cluster.await_converged(TIMEOUT).expect("equal states");
-}
 
 /// Regression: a venue had traded for years when a node lost its disk. Its replacement received and
 /// applied every batch of those years before it could vote. The same happened to one of two new

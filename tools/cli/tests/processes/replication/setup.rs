@@ -413,6 +413,9 @@ fn a_failed_voter_and_a_failed_standby_are_replaced() {
     let mut replacing = replacing.expect("bash");
     page.close();
     machines.start("node-3", &join_command(&mut replacing, 5));
+    for line in ["Start node 5 now", "node 5 is now a voter"] {
+        replacing.wait_for_line(line).expect("the progress");
+    }
     assert_succeeds(replacing);
     assert_eq!(machines.roles("node-3", 5), [vec![1, 2, 5], vec![4]]);
 

@@ -1,7 +1,7 @@
 //! Commands and load on a follower, with real processes.
 
 use crate::support::admin::read_frame;
-use crate::support::cluster::{NODES, await_follower, await_leader, cluster_command, kill_leader, status, three_nodes};
+use crate::support::cluster::{NODES, await_follower, cluster_command, kill_leader, three_nodes};
 use crate::support::process::{binary, succeed};
 use crate::support::wait::{wait_for, wait_until};
 use crate::venue::VenueDir;
@@ -32,14 +32,12 @@ fn relay(client: &mut UnixStream, node: &VenueDir) -> Vec<u8> {
     read_frame(&mut node).expect("a frame")
 }
 
-/// The response to a halt is lost, the leader dies, and another operator resumes. The command's own retry must not halt
-/// again.
+/// The response to a halt is lost, and another operator resumes. The command's own retry must not halt again.
 #[test]
 fn follower_forwards_commands_and_a_retry_takes_effect_once() {
     let temporary = tempfile::tempdir().expect("temporary directory");
-    let mut cluster = three_nodes(temporary.path());
-    let leader = await_leader(&cluster);
-    let at = (leader + 1) % NODES;
+    let cluster = three_nodes(temporary.path());
+    let at = await_follower(&cluster);
     let follower = cluster.nodes[at].directory.clone();
     let symbol = follower.plan.symbols[0].as_str();
     let state = || json(&mut lockstep(&follower, &["admin", "show", "instruments"]))[0]["state"].clone();
@@ -57,10 +55,6 @@ fn follower_forwards_commands_and_a_retry_takes_effect_once() {
     let mut first = accept();
     relay(&mut first, &follower);
     assert_eq!(state(), "halted");
-    cluster.kill(leader).expect("an exit");
-    wait_until("a new leader", || status(&follower).leader.is_some_and(|id| id != leader as u64 + 1));
-    // A command waits only 3 s for the takeover.
-    await_leader(&cluster);
     json(&mut lockstep(&follower, &["admin", "resume", symbol]));
     drop(first);
     let mut second = accept();

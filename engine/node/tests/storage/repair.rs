@@ -1,10 +1,14 @@
-//! Running nodes repair the damage that a reader meets. The scrub is off here, so that it cannot get there first.
+//! Nodes repair the damage that a reader or a start finds. The scrub is off here, so that it cannot get there first.
 
 use crate::support::client::Client;
+use crate::support::days::single_node;
+use crate::support::disks::{HEADER, newest_batches};
 use crate::support::harness::{Cluster, Node};
+use crate::support::leadership::leads;
 use crate::support::snapshots::stop_with_snapshot;
-use lockstep_admin_api::protocol::MemberView;
+use lockstep_admin_api::protocol::{MemberView, NodeRole};
 use lockstep_config::{JOURNAL_DIRECTORY, STREAM_DIRECTORY};
+use lockstep_journal::BLOCK_LENGTH;
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::segment::segment_name;
@@ -237,4 +241,55 @@ fn a_stop_is_not_clean_if_the_last_segment_is_deleted() {
     assert!(exit.to_string().contains("was deleted"), "{exit}");
     node.start();
     cluster.await_convergence();
+}
+
+/// Restarts a node that is down, with a bit flipped in the header of the batch that `later` batches follow. Asserts that
+/// the node gets all its batches back.
+fn repair_header(cluster: &mut Cluster, at: usize, later: usize) {
+    let node = &mut cluster.nodes[at];
+    let intact = newest_batches(node);
+    flip(&journal(node), &segment_name(0), (BLOCK_LENGTH + intact[later].position.0) as usize + HEADER);
+    node.start();
+    cluster.run_for(Duration::from_secs(2));
+    assert!(newest_batches(&cluster.nodes[at]).ends_with(&intact));
+}
+
+/// New clients receive the streams of `clients` from their start, and trade.
+fn assert_serves(cluster: &mut Cluster, at: usize, clients: &[Client; 2], trades: u32) {
+    let mut readers = cluster.log_in_at(at, Default::default());
+    cluster.trade(&mut readers, trades);
+    assert!(readers.iter().zip(clients).all(|(reader, client)| reader.messages.starts_with(&client.messages)));
+}
+
+#[test]
+fn a_damaged_tail_that_the_log_buffer_holds_is_repaired() {
+    let mut venue = single_node(|config| config.journal.scrub_bytes_per_second = 0);
+    venue.run_for(Duration::from_millis(100));
+    let mut clients = venue.log_in_at(0, Default::default());
+    venue.trade(&mut clients, 1);
+    venue.nodes[0].running = None;
+    repair_header(&mut venue, 0, 0);
+    assert!(!venue.nodes[0].status().unwrap().suspension.is_suspended());
+    assert_serves(&mut venue, 0, &clients, 2);
+}
+
+/// Regression: a follower's last batches were damaged after a clean stop. Its start advised `journal repair --cut-at`,
+/// which refused because of the clean stop. The node had to be replaced. It now fetches them.
+#[test]
+fn follower_with_damaged_tail_repairs_it() {
+    let mut cluster = without_scrub();
+    let mut clients = cluster.log_in(Default::default());
+    (1..=20).for_each(|trades| cluster.trade(&mut clients, trades));
+    cluster.await_convergence();
+    let leader = cluster.leader().unwrap();
+    let follower = (leader + 1) % 3;
+    cluster.stop(follower);
+    repair_header(&mut cluster, follower, 10);
+    assert_eq!(repaired(&cluster.nodes[follower]), 1, "a peer must be the source, not the log buffer");
+    let view = cluster.view(follower);
+    assert_eq!((view.role, view.leader), (NodeRole::Follower, Some(leader as u64 + 1)));
+
+    cluster.admin(leader, &format!(r#"{{"transfer_leadership":{{"to":{}}}}}"#, follower + 1));
+    leads(&mut cluster, follower);
+    assert_serves(&mut cluster, follower, &clients, 21);
 }

@@ -2,23 +2,19 @@
 //! which it must not truncate.
 
 use crate::audit::replay;
-use crate::support::cluster::{await_follower, backed_up_cluster, cluster_command, leader, status, trade_and_back_up};
 use crate::support::fixture::{Fixture, assert_exit, plan, segments, stop_cleanly};
-use crate::support::process::{binary, run, succeed};
+use crate::support::process::run;
 use crate::support::raw::{Raw, bid};
-use crate::support::wait::{TIMEOUT, wait_until};
+use crate::support::wait::wait_until;
 use crate::venue::{VenueDir, VenueOptions};
-use lockstep_admin_api::protocol::NodeRole;
 use lockstep_journal::directory::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_runtime::counters::CounterId;
-use lockstep_venue_runner::child::WithDeadline;
 use lockstep_venue_runner::process::VenueProcess;
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
-use std::process::Command;
 
 /// Length of the headers before a segment's data.
 const HEADER_LENGTH: u64 = 4096;
@@ -114,20 +110,6 @@ fn torn_tail_is_truncated_and_reported() {
 }
 
 #[test]
-fn a_damaged_tail_that_the_log_buffer_holds_is_repaired() {
-    let (fixture, venue) = traded("durable");
-    venue.kill().expect("an exit");
-    let locations = batches(&fixture.directory);
-    flip(&fixture.directory, locations.last().expect("batches"));
-    let venue = fixture.start();
-    // No acknowledged order is missing: the last one is in the stream.
-    let mut client = Raw::logged_in(venue.address, &fixture.directory, 1, 1);
-    client.receive_for(b'A', 40);
-    stop_cleanly(venue);
-    assert!(replay(&fixture.directory.journal()).is_ok());
-}
-
-#[test]
 fn mid_journal_corruption_exits_with_18_and_names_the_offset() {
     let (fixture, venue) = traded("durable");
     stop_cleanly(venue);
@@ -165,38 +147,4 @@ fn the_last_batch_before_a_clean_stop_is_not_a_torn_tail() {
     assert!(!ended.log.contains("--cut-at"), "advises a repair that would be refused");
     flip(&fixture.directory, &last);
     stop_cleanly(fixture.start());
-}
-
-/// Regression: a follower's last batches were damaged after a clean stop. Its start advised `journal repair --cut-at`,
-/// which refused because of the clean stop. The node had to be replaced. It now fetches them.
-#[test]
-fn follower_with_damaged_tail_repairs_it() {
-    let temporary = tempfile::tempdir().expect("temporary directory");
-    let mut cluster = backed_up_cluster(temporary.path());
-    trade_and_back_up(leader(&cluster));
-    cluster.await_converged(TIMEOUT).expect("equal states");
-    let follower = await_follower(&cluster);
-    cluster.stop(follower).expect("an exit");
-    let directory = cluster.nodes[follower].directory.clone();
-    flip(&directory, batches(&directory).iter().nth_back(10).expect("batches"));
-
-    cluster.start(follower).expect("the node listens");
-    wait_until("it rejoins as a follower", || {
-        let view = status(&directory);
-        view.role == NodeRole::Follower && view.leader.is_some()
-    });
-    // It can become leader, and serves the orders of the repaired batches.
-    let transfer = ["transfer", &(follower + 1).to_string()];
-    wait_until("its leadership", || {
-        let leading = &cluster.nodes[status(&directory).leader.unwrap_or(1) as usize - 1];
-        let _ = cluster_command(&leading.directory, &transfer).output_in_time();
-        status(&directory).serving
-    });
-    let mut client = Raw::logged_in(cluster.nodes[follower].clients, &directory, 1, 1);
-    (1..=50).for_each(|user_ref| drop(client.receive_for(b'A', user_ref)));
-    client.message(&bid(51));
-    client.receive_for(b'A', 51);
-    cluster.stop(follower).expect("an exit");
-    let mut verify = Command::new(binary());
-    succeed(verify.args(["journal", "verify"]).arg(directory.data()));
 }

@@ -51,8 +51,9 @@ fn flip_in(memory: &File, range: std::ops::Range<u64>, bytes: &[u8], copies: &mu
                 continue;
             }
             let offset = length - rest.len() - 1;
-            let flipped = bytes[0] ^ 1 << (*copies % 8);
-            let written = memory.write_all_at(&[flipped], at + offset as u64);
+            let byte = *copies as usize / 8 % bytes.len();
+            let flipped = bytes[byte] ^ 1 << (*copies % 8);
+            let written = memory.write_all_at(&[flipped], at + (offset + byte) as u64);
             *copies += u32::from(written.is_ok());
         }
         // A copy may straddle two chunks, so the chunks overlap.

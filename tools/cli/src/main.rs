@@ -71,7 +71,7 @@ enum Command {
     Join(setup::join::JoinArguments),
     /// Run a node; SIGTERM stops it cleanly
     Serve(serve::ServeArguments),
-    /// Create a node's journal before its first start; not needed after `init --hosts` or `join`
+    /// Create a node's journal before its first start, unless `init --hosts` or `join` has done that
     Format(serve::FormatArguments),
     /// Hold the clients' connections through failovers and restarts, and relay them to the leader
     ///

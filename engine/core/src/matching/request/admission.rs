@@ -330,11 +330,13 @@ fn auction_book(state: TradingState, cross_type: CrossType, limit: Limit) -> Boo
 
 impl Options<'_> {
     /// Returns whether an option is unsupported, or needs a feature that is not active.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn unsupported(&self, features: &Features) -> bool {
-        if !self.any() {
-            return false;
-        }
+        self.any() && self.has_unsupported_value(features)
+    }
+
+    /// This is a function of its own, so that an order without options makes no call.
+    fn has_unsupported_value(&self, features: &Features) -> bool {
         // The pattern has no `..`, so that a new option does not compile until it is in one of these groups.
         let Self {
             // These are checked here.

@@ -387,6 +387,8 @@ def check_cluster(scratch, deb):
         assert ["waits" in machine.run(waits) for machine in [gateway, new]] == [True, False]
     with check("a further node joins with a copy of another one's files"):
         shutil.copytree(first.root / "etc/lockstep", new.work, dirs_exist_ok=True)
+        # The copy has given it the mode of /etc/lockstep, with which only root could enter it.
+        new.work.chmod(0o755)
         first.run("sudo -u lockstep lockstep cluster add >add.log 2>&1 &")
         printed = wait_until("the command is printed", lambda: re.search(r"lockstep join (\d.*)", first.run("cat add.log")))
         prepare, start = guide("Add or replace a node")[0].replace("ARGUMENTS", printed[1]).split("sudo systemctl")

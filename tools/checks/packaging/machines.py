@@ -149,7 +149,8 @@ class Machine:
         for procs in cgroup.glob("payload/**/cgroup.procs"):
             for pid in procs.read_text().split():
                 try:
-                    if Path(f"/proc/{pid}/comm").read_text().strip() in ["systemd", "sleep"]:
+                    # A child of systemd has the same name until it executes its program.
+                    if re.search(r"(?ms)^Name:\t(systemd$.*^NSpid:[^\n]*\t1|sleep)$", Path(f"/proc/{pid}/status").read_text()):
                         return pid
                 except OSError:
                     continue

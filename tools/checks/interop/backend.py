@@ -12,7 +12,8 @@ from pathlib import Path
 
 from lockstep_client import Orders
 
-from cluster import Processes, expect, run_isolated
+from cluster import expect, run_isolated
+from launcher import AsyncLauncher
 
 REPOSITORY = Path(__file__).resolve().parents[3]
 GUIDE = (REPOSITORY / "docs/how-to/backend.md").read_text()
@@ -93,7 +94,7 @@ async def check_limit(password):
 
 
 async def run_all(binary, directory):
-    with Processes(binary, directory) as venue:
+    with AsyncLauncher(binary, directory) as venue:
         (directory / "lockstep").symlink_to(binary)
         os.environ["PATH"] = f"{directory}:{Path(sys.executable).parent}:{os.environ['PATH']}"
         password = await run_guide(venue)

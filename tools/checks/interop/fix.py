@@ -19,7 +19,8 @@ from contextlib import suppress
 from decimal import Decimal
 from pathlib import Path
 
-from cluster import NODES, PASSWORD, WAIT_SECONDS_MAX, Processes, cluster_settings, eventually, expect, noon_zone, run_isolated
+from cluster import NODES, Cluster, cluster_settings, expect, run_isolated
+from launcher import PASSWORD, WAIT_SECONDS_MAX, edit, eventually
 
 HERE = Path(__file__).absolute().parent
 PUBLISHED = HERE.parents[2] / "docs/reference/fix"
@@ -65,12 +66,6 @@ instruments_max = 4
 """
 
 
-def edit(path, pattern, replacement):
-    text, count = re.subn(pattern, replacement, path.read_text(), flags=re.MULTILINE)
-    assert count, f"{path} has no {pattern}"
-    path.write_text(text)
-
-
 def crc32c(data):
     remainder = 0xFFFFFFFF
     for byte in data:
@@ -80,32 +75,24 @@ def crc32c(data):
     return remainder ^ 0xFFFFFFFF
 
 
-class Site(Processes):
+class Site(Cluster):
     """Three nodes, a gateway and a translator. No timeout is short enough for a slow host to reach it."""
 
     async def serve(self):
-        password_hash = (await self.lockstep("admin", "hash-password", input=PASSWORD + "\n")).strip()
-        (self.directory / "template.toml").write_text(TEMPLATE.format(zone=noon_zone(), hash=password_hash, name=NAME))
-        await self.lockstep("init", "--hosts", ",".join(HOSTS), "--template", "template.toml", *cluster_settings())
+        await self.init(TEMPLATE, "--hosts", ",".join(HOSTS), *cluster_settings(), name=NAME)
         edit(self.directory / "gateway-1/gateway.toml", r"^\[gateway\]$", '[gateway]\nstale_after = "1m"\ngrace = "2m"')
         edit(self.directory / "gateway-1/fix.toml", r"\A", 'stale_after = "10m"\ngateway_timeout = "2m"\nstall_timeout = "2m"\n')
-        self.starts = itertools.count()
-        self.nodes = {node: self.start_node(node) for node in NODES}
+        self.exports = itertools.count()
+        for node in NODES:
+            self.start_node(node)
         self.start("gateway", self.binary, "gateway", "--config", "gateway-1/gateway.toml")
         self.start_translator()
         for firm, asset in itertools.product(["ALFA", "BETA"], ["BTC", "USD"]):
             transfer = str(1 + (asset == "USD"))
             await eventually(lambda: self.at_node(1, "admin", "--yes", "deposit", firm, "1000000000", asset, "--id", transfer))
 
-    def start_node(self, node):
-        return self.start(f"node-{node}.{next(self.starts)}", self.binary, "serve", "--config", f"node-{node}/venue.toml")
-
     def start_translator(self):
-        self.translator = self.start(f"fix.{next(self.starts)}", self.binary, "fix", "--config", "gateway-1/fix.toml")
-
-    async def kill_translator(self):
-        self.translator.kill()
-        await asyncio.to_thread(self.translator.wait)
+        self.translator = self.start("fix", self.binary, "fix", "--config", "gateway-1/fix.toml")
 
     def backdate_numbers(self):
         """The translator's clock cannot be moved, so its checkpoint is made to say that the numbers began a day earlier."""
@@ -120,21 +107,16 @@ class Site(Processes):
                             env={"LOCKSTEP_PASSWORD": PASSWORD})
 
     async def at_node(self, node, *words):
-        return await self.lockstep(*words, "--config", f"node-{node}/venue.toml")
+        return await self.lockstep(*words, *self.config(node))
 
     async def leader(self):
-        async def find():
-            roles = [json.loads(await self.at_node(node, "cluster", "status", "--json"))["role"] for node in NODES]
-            expect(sorted(roles), ["follower", "follower", "leader"], "roles")
-            return NODES[roles.index("leader")]
-
-        return await eventually(find)
+        leader, _ = await self.agreed_leader()
+        return leader
 
     async def kill_leader(self):
         leader = await self.leader()
-        self.nodes[leader].kill()
-        await asyncio.to_thread(self.nodes[leader].wait)
-        self.nodes[leader] = self.start_node(leader)
+        self.kill_node(leader)
+        self.start_node(leader)
         await self.leader()
 
     async def upgrade(self):
@@ -148,8 +130,7 @@ class Site(Processes):
             with suppress(OSError):
                 if Path(f"/proc/{pid}/exe").readlink() == NEXT_RELEASE:
                     return
-            await self.run(NEXT_RELEASE, "upgrade", "--duration=0s", "--probation=0s", "--allow-idle",
-                           "--config", f"node-{node}/venue.toml")
+            await self.run(NEXT_RELEASE, "upgrade", "--duration=0s", "--probation=0s", "--allow-idle", *self.config(node))
 
         leader = await self.leader()
         for node in sorted(NODES, key=lambda node: node == leader):
@@ -164,7 +145,7 @@ class Site(Processes):
         super().__exit__(*error)
 
     async def exported_fills(self):
-        out = self.directory / f"export.{next(self.starts)}"
+        out = self.directory / f"export.{next(self.exports)}"
         await self.at_node(await self.leader(), "journal", "export", "--format=csv", "--table=executions", "--out", out)
         rows = [row for row in csv.DictReader((out / "executions.csv").open()) if row["user"] == "ALFA01"]
         return [(row["match_number"], {"B": "1", "S": "2"}[row["side"]], row["fee_asset"],
@@ -272,14 +253,14 @@ async def trade(site, client):
         await client.receive(report)
     print("PASS a clean restart keeps the sequence numbers, and delivers the missed fill")
 
-    await site.kill_translator()
+    site.kill("fix")
     await site.sell()
     site.start_translator()
     assert int((await client.receive("35=A"))[34]) > last, "the sequence numbers were reset"
     await client.receive(f"11={resting}|1=ACCOUNT7|55={NAME}|150=F|151=1|6=50000.5")
     print("PASS a crash keeps the sequence numbers and the order's names, and delivers the missed fill")
 
-    await site.kill_translator()
+    site.kill("fix")
     shutil.rmtree(site.directory / "gateway-1/fix.state.d")
     await site.sell()
     site.start_translator()
@@ -292,8 +273,7 @@ async def trade(site, client):
     client.process.stdin.close()
     await client.receive("35=5")
     await client.process.wait()
-    site.translator.terminate()
-    await asyncio.to_thread(site.translator.wait)
+    await asyncio.to_thread(site.stop, "fix")
     site.backdate_numbers()
     site.start_translator()
     await client.start(seconds_to_midnight=20)

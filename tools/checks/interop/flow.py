@@ -4,7 +4,8 @@ import random
 from collections import Counter
 from decimal import Decimal
 
-from cluster import eventually, expect
+from cluster import expect
+from launcher import eventually
 
 #: Symbol -> the price around which it trades. OIL-EUR stays negative, because itch-book drops the price 0.
 CENTERS = {"AAPL": Decimal("187.25"), "XBT": Decimal("250000.01"), "OIL-EUR": Decimal("-0.00000017")}

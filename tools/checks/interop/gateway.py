@@ -6,8 +6,6 @@ that `lockstep init --hosts` writes. DIRECTORY is created again, and keeps the c
 """
 
 import asyncio
-import itertools
-import json
 import logging
 import sys
 import time
@@ -15,7 +13,8 @@ from types import SimpleNamespace
 
 import ouch50
 from client import Client, Transcript, RawClient
-from cluster import NODES, ORDER_PORT, PASSWORD, Processes, cluster_settings, eventually, expect, extend_grace, noon_zone, run_isolated
+from cluster import NODES, ORDER_PORT, Cluster, cluster_settings, expect, extend_grace, run_isolated
+from launcher import PASSWORD
 
 GATEWAY = SimpleNamespace(address=("10.0.0.1", 9002))
 HOSTS = {node: f"10.0.0.{node}" for node in NODES}
@@ -46,32 +45,15 @@ instruments_max = 4
 """
 
 
-class Site(Processes):
+class Site(Cluster):
     """Three nodes and a gateway."""
 
     async def serve(self):
-        password_hash = (await self.lockstep("admin", "hash-password", input=PASSWORD + "\n")).strip()
-        (self.directory / "template.toml").write_text(TEMPLATE.format(zone=noon_zone(), hash=password_hash))
-        await self.lockstep("init", "--hosts", ",".join(HOSTS.values()), "--template", "template.toml", *cluster_settings())
+        await self.init(TEMPLATE, "--hosts", ",".join(HOSTS.values()), *cluster_settings())
         extend_grace(self.directory / "gateway-1/gateway.toml")
-        self.starts = itertools.count()
-        self.nodes = {node: self.start_node(node) for node in NODES}
+        for node in NODES:
+            self.start_node(node)
         self.start("gateway", self.binary, "gateway", "--config", "gateway-1/gateway.toml")
-
-    def start_node(self, node):
-        return self.start(f"node-{node}.{next(self.starts)}", self.binary, "serve", "--end-with-parent",
-                          "--config", f"node-{node}/venue.toml")
-
-    async def leader(self):
-        """Waits until all nodes run and follow one leader in one term. Returns it and the term."""
-        async def find():
-            views = [json.loads(await self.lockstep("cluster", "status", "--json", "--config", f"node-{node}/venue.toml"))
-                     for node in NODES]
-            expect(sorted(view["role"] for view in views), ["follower", "follower", "leader"], "roles")
-            expect(len({view["term"] for view in views}), 1, "terms")
-            return next((node, view["term"]) for node, view in zip(NODES, views) if view["role"] == "leader")
-
-        return await eventually(find)
 
 
 class Trader:
@@ -116,7 +98,7 @@ class Trader:
 
 async def trade_through_kills(site, kills):
     await site.serve()
-    await site.leader()
+    await site.agreed_leader()
     transcript = Transcript()
     client = await Client.log_in(GATEWAY, transcript, USER, 1, PASSWORD)
     trader = Trader(client)
@@ -126,16 +108,15 @@ async def trade_through_kills(site, kills):
     sender = asyncio.create_task(trader.keep_sending())
     terms = set()
     for number in range(kills):
-        leader, term = await site.leader()
+        leader, term = await site.agreed_leader()
         terms.add(term)
         # The kill finds these requests at different stages: unread, uncommitted, or applied.
         for _ in range(5):
             trader.send()
         time.sleep(number % 10 * 0.0002)
-        site.nodes[leader].kill()
-        await asyncio.to_thread(site.nodes[leader].wait)
+        site.kill_node(leader)
         await trader.check_until(trader.sent + 1)
-        site.nodes[leader] = site.start_node(leader)
+        site.start_node(leader)
     sender.cancel()
     await trader.check_until(trader.sent)
     expect(len(terms), kills, "terms that were ended by a kill")
@@ -145,7 +126,7 @@ async def trade_through_kills(site, kills):
     await client.log_out()
 
     # The transcript compares the leader's stream with what the gateway has relayed.
-    leader, _ = await site.leader()
+    leader, _ = await site.agreed_leader()
     direct = await RawClient.connect(SimpleNamespace(address=(HOSTS[leader], ORDER_PORT)), transcript)
     direct.send_login(USER, 1, PASSWORD)
     while direct.next_number != client.next_number:

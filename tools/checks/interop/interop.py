@@ -8,7 +8,6 @@ Exit code 0 only if nothing failed.
 
 import asyncio
 import logging
-import shutil
 import signal
 import sys
 import time
@@ -19,6 +18,7 @@ from pathlib import Path
 import scenarios
 from capture import Capture, check_capture
 from client import Transcript
+from launcher import recreate
 from venue import Venue
 
 # Packets that the capture must contain. Without them the result proves nothing.
@@ -103,15 +103,14 @@ def main():
     # It repeats, because the clean-up may hang too.
     signal.setitimer(signal.ITIMER_REAL, RUN_SECONDS_MAX, 60)
     binary, directory = sys.argv[1], Path(sys.argv[2])
-    shutil.rmtree(directory, ignore_errors=True)
-    directory.mkdir(parents=True)
+    recreate(directory)
     transcript = Transcript()
     venue = CapturedVenue(binary, directory)
     try:
         venue.start()
         desk = scenarios.Desk(venue, transcript)
         failed = asyncio.run(run_scenarios(desk))
-        if venue.process.poll() is None:
+        if venue.launcher.runs("serve"):
             venue.terminate()
         wrong = report_captures(venue, transcript, desk.shared.get("load_sent", 0))
     finally:

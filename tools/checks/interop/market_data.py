@@ -25,8 +25,9 @@ import aiohttp
 from lockstep_client import DropCopy, Feed, Orders, SessionEnded, reference_data
 
 from capture import Capture, mold_datagrams
-from cluster import DROP_COPY_PORT, FEED_PORT, NODES, ORDER_PORT, PASSWORD, Cluster, Processes, eventually, expect, noon_zone, run_isolated
+from cluster import DROP_COPY_PORT, FEED_PORT, NODES, ORDER_PORT, FeedCluster, expect, run_isolated
 from flow import CENTERS, Flow
+from launcher import PASSWORD, AsyncLauncher, edit, eventually, noon_zone
 from receivers import MARKETS, Ccxt, SoupReceiver, binary_file, ccxt_levels, decimal, rebuild
 
 REPOSITORY = Path(__file__).resolve().parents[3]
@@ -58,10 +59,9 @@ async def await_books(feed, check):
 
 
 async def examples_run_against_the_default_configuration(binary, directory):
-    with Processes(binary, directory) as venue:
+    with AsyncLauncher(binary, directory) as venue:
         passwords = dict(re.findall(r"^  (\w+01)  (\w+)$", await venue.lockstep("init"), re.MULTILINE))
-        config = venue.directory / "venue.toml"
-        config.write_text(re.sub(r"(?m)^#time_zone = .*", f'time_zone = "{noon_zone()}"', config.read_text()))
+        edit(venue.directory / "venue.toml", "^#time_zone = .*", f'time_zone = "{noon_zone()}"')
         await venue.lockstep("format")
         venue.start("serve", binary, "serve", "--end-with-parent")
         options = {"env": os.environ | {"LOCKSTEP_PASSWORD": passwords["ALFA01"]}}
@@ -69,8 +69,7 @@ async def examples_run_against_the_default_configuration(binary, directory):
         output = await venue.run(sys.executable, "-c", readme, **options)
         assert "kind='accepted'" in output and "Level(price=Decimal('187.2500'), quantity=Decimal('100')" in output, output
 
-        maker = venue.start("maker", sys.executable, REPOSITORY / "net/python/examples/market_maker.py", "ALFA01", "AAPL",
-                            "100", **options)
+        venue.start("maker", sys.executable, REPOSITORY / "net/python/examples/market_maker.py", "ALFA01", "AAPL", "100", **options)
         async with Orders("127.0.0.1:9001", "BETA01", passwords["BETA01"], ["AAPL"]) as taker, Feed("127.0.0.1:9100") as feed:
             # It follows each trade, and stops selling at a position of -300.
             for bid, ask in [("99.95", "100.05"), ("100.00", "100.10"), ("100.05", "100.15"), ("100.10", None)]:
@@ -80,7 +79,7 @@ async def examples_run_against_the_default_configuration(binary, directory):
                 while ask and not await buys_at_once(taker, ask):
                     pass
         await eventually(lambda: expect(venue.log("maker").splitlines()[-1:], ["sell 100 at 100.1500, position -300"], "log"))
-        assert maker.poll() is None, venue.log("maker")
+        venue.check_runs("maker")
 
 
 async def buys_at_once(taker, price):
@@ -89,15 +88,15 @@ async def buys_at_once(taker, price):
     return (await anext(taker)).kind == "executed"
 
 
-async def start_nginx(processes):
+async def start_nginx(launcher):
     """Starts the documented reverse proxy on port 443. Returns the path of its certificate."""
-    directory = processes.directory
-    await processes.run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
-                        "-subj", "/CN=localhost", "-addext", "subjectAltName=IP:127.0.0.1",
-                        "-keyout", "privkey.pem", "-out", "fullchain.pem")
+    directory = launcher.directory
+    await launcher.run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
+                       "-subj", "/CN=localhost", "-addext", "subjectAltName=IP:127.0.0.1",
+                       "-keyout", "privkey.pem", "-out", "fullchain.pem")
     example = (REPOSITORY / "docs/how-to/nginx-feed.conf").read_text()
     (directory / "nginx.conf").write_text(re.sub("/etc/lockstep/tls/|/run/", f"{directory}/", example))
-    processes.start("nginx", "/usr/sbin/nginx", "-e", "stderr", "-c", directory / "nginx.conf", "-g", "daemon off;")
+    launcher.start("nginx", "/usr/sbin/nginx", "-e", "stderr", "-c", directory / "nginx.conf", "-g", "daemon off;")
     return directory / "fullchain.pem"
 
 
@@ -146,7 +145,7 @@ class Run:
     async def receivers_join_a_trading_cluster(self):
         cluster, enter = self.cluster, self.stack.enter_async_context
         self.capture = Capture(cluster.directory, FEED_PORT, "multicast", "udp")
-        cluster.started.append(self.capture.process)
+        cluster.processes["tshark"] = self.capture.process
         await cluster.serve()
         self.first_leader = await cluster.leader()
         self.followers = [node for node in NODES if node != self.first_leader]
@@ -182,7 +181,7 @@ class Run:
         self.flow.send(40)
         self.cluster.nodes[self.first_leader].send_signal(signal.SIGSTOP)
         self.flow.send(40)
-        self.cluster.kill(self.first_leader)
+        self.cluster.kill_node(self.first_leader)
         await self.flow.drain()
         await self.flow.trade(3)
         self.broken = self.flow.trades("XBT")[-2][0]
@@ -379,7 +378,7 @@ async def passes(step, *arguments, afterwards=lambda: None):
 
 async def run_all(binary, directory):
     results = [await passes(examples_run_against_the_default_configuration, binary, directory / "default")]
-    with Cluster(binary, directory / "cluster") as cluster:
+    with FeedCluster(binary, directory / "cluster") as cluster:
         async with contextlib.AsyncExitStack() as stack:
             run = Run(cluster, stack)
             for step in SETUP + CHECKS:

@@ -19,7 +19,8 @@ import urllib.parse
 import urllib.request
 from pathlib import Path
 
-from cluster import PASSWORD, SHORT_ELECTION_TIMEOUT, Processes, cluster_settings, eventually, expect, noon_zone, run_isolated
+from cluster import SHORT_ELECTION_TIMEOUT, Cluster, cluster_settings, expect, run_isolated
+from launcher import PASSWORD, edit, eventually
 
 SHIPPED = Path(__file__).resolve().parents[2] / "dist/monitoring"
 HOSTS = {1: "10.0.0.1", 2: "10.0.0.2", 3: "10.0.0.3", 4: "10.0.1.1"}
@@ -120,30 +121,24 @@ def dashboard_queries(value):
             yield from dashboard_queries(item)
 
 
-class Site(Processes):
+class Site(Cluster):
     """Three voters and a standby, their monitors, a load generator and Prometheus."""
 
     async def serve(self):
-        password_hash = (await self.lockstep("admin", "hash-password", input=PASSWORD + "\n")).strip()
-        (self.directory / "template.toml").write_text(TEMPLATE.format(zone=noon_zone(), hash=password_hash))
         voters = ",".join(host for node, host in HOSTS.items() if node != STANDBY)
         # The check of a lost quorum waits for several election timeouts.
-        await self.lockstep("init", "--hosts", voters, "--standbys", HOSTS[STANDBY], "--template", "template.toml",
-                            *cluster_settings(SHORT_ELECTION_TIMEOUT))
+        await self.init(TEMPLATE, "--hosts", voters, "--standbys", HOSTS[STANDBY], *cluster_settings(SHORT_ELECTION_TIMEOUT))
         token = self.directory / "lockstep.token"
         token.touch(0o600)
         token.write_text(TOKEN + "\n")
-        self.nodes, self.monitors = {}, {}
         for node in HOSTS:
-            config = self.directory / f"node-{node}/venue.toml"
-            self.nodes[node] = self.start(f"node-{node}", self.binary, "serve", "--end-with-parent", "--config", config)
-            self.monitors[node] = self.start(f"monitor-{node}", self.binary, "monitor", "--config", config,
-                                             "--listen", target(node), "--token-file", token)
+            self.start_node(node)
+            self.start(f"monitor-{node}", self.binary, "monitor", *self.config(node), "--listen", target(node), "--token-file", token)
         config = self.directory / "gateway-1/gateway.toml"
         self.start("gateway", self.binary, "gateway", "--end-with-parent", "--config", config)
         self.start("monitor-gateway", self.binary, "monitor", "--config", config, "--listen", GATEWAY, "--token-file", token)
         config = self.directory / "gateway-1/fix.toml"
-        config.write_text(config.read_text().replace('metrics_listen = "127.0.0.1', f'metrics_listen = "{HOSTS[1]}'))
+        edit(config, '^metrics_listen = "127.0.0.1', f'metrics_listen = "{HOSTS[1]}')
         self.start("fix", self.binary, "fix", "--end-with-parent", "--config", config)
         key = self.directory / "trading.key"
         key.touch(0o600)
@@ -184,9 +179,10 @@ class Site(Processes):
         await eventually(lambda: get("http://127.0.0.1:9181/orders", headers))
 
     async def admin(self, *words):
-        return await self.lockstep("admin", "--yes", "--timeout", "50s", *words, "--config", "node-1/venue.toml")
+        return await self.lockstep("admin", "--yes", "--timeout", "50s", *words, *self.config(1))
 
-    def leader(self):
+    def serving_node(self):
+        """The leader, according to Prometheus."""
         serving = query("lockstep_node_id and lockstep_serving == 1")
         expect(len(serving), 1, "serving leaders")
         return int(serving[0][1])
@@ -204,7 +200,7 @@ async def prometheus_scrapes_a_loaded_cluster(site):
     await site.serve()
     site.scrape()
     await eventually(lambda: expect(len(query("lockstep_ready == 1")), len(HOSTS) + 1, "ready nodes and gateways"))
-    await eventually(site.leader)
+    await eventually(site.serving_node)
     await site.load()
     await site.use_api_key()
     for traffic in ["rate(lockstep_trades_total[5s])", "rate(lockstep_order_latency_seconds_count[5s])"]:
@@ -249,18 +245,17 @@ async def a_closed_venue_has_no_alert(site):
 
 
 async def a_lost_monitor_of_the_leader_is_not_an_outage(site):
-    leader = await eventually(site.leader)
-    monitor = site.monitors[leader]
-    monitor.kill()
-    monitor.wait()
+    leader = await eventually(site.serving_node)
+    monitor = f"monitor-{leader}"
+    site.kill(monitor)
     await eventually(lambda: expect(alerts(), {("LockstepMonitorDown", target(leader))}, "alerts"))
-    site.monitors[leader] = site.start(f"monitor-{leader}", *monitor.args)
+    site.start(monitor, *site.processes[monitor].args)
     await eventually(lambda: expect(alerts(), set(), "alerts"))
 
 
 async def a_killed_leader_is_down_and_replaced(site):
-    leader = await eventually(site.leader)
-    site.nodes.pop(leader).kill()
+    leader = await eventually(site.serving_node)
+    site.kill_node(leader)
     down = f'lockstep_up{{instance="{target(leader)}"}}'
     await eventually(lambda: expect([value for _, value in query(down)], [0], down))
     await site.check_metrics(leader)
@@ -272,7 +267,7 @@ async def a_killed_leader_is_down_and_replaced(site):
 
 async def a_lost_quorum_is_an_outage(site):
     """The standby and one voter remain. Unlike in a failover, the alert outlasts several election timeouts."""
-    site.nodes.pop(await eventually(site.leader)).kill()
+    site.kill_node(await eventually(site.serving_node))
     outage = 'ALERTS{alertname="LockstepNotServing"}'
     await asyncio.sleep(7)
     await eventually(lambda: expect(len(query(f"{outage} and {outage} offset 6s")), 1, "lasting outages"))

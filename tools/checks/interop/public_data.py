@@ -23,7 +23,8 @@ from lockstep_client import Orders, reference_data
 from meatpy.itch50 import ITCH50MarketProcessor
 from meatpy.itch50.itch50_market_message import ITCH50MarketMessage
 
-from cluster import FEED_PORT, ORDER_PORT, PASSWORD, Processes, eventually, expect, run_isolated
+from cluster import FEED_PORT, ORDER_PORT, expect, run_isolated
+from launcher import PASSWORD, AsyncLauncher, eventually, noon_zone
 from market_data import GATEWAY, REPOSITORY, passes, start_nginx
 from receivers import Ccxt, SoupReceiver, ccxt_levels, decimal
 
@@ -43,8 +44,7 @@ data = {{ directory = "data", log_buffer = "/dev/shm/node" }}
 acknowledge = {{ policy = "local" }}
 network = {{ listen = "127.0.0.1:{order_port}" }}
 journal = {{ segment_bytes = "4MiB", log_buffer_bytes = "4MiB" }}
-# The venue's midnight was half a day ago, so that no roll comes by itself.
-day = {{ time_zone = "Etc/GMT{zone:+d}", close_at = "never" }}
+day = {{ time_zone = "{zone}", close_at = "never" }}
 capacity = {{ open_orders_max = 10000, price_levels_max = 10000, instruments_max = 4 }}
 """
 
@@ -76,9 +76,6 @@ class Run:
     async def documented(self, guide, start):
         return await self.venue.lockstep(*command(guide, f"lockstep {start}")[1:])
 
-    async def admin(self, *words):
-        return await self.venue.lockstep("admin", "--yes", *words)
-
     async def start_feed(self):
         self.feed = self.venue.start("feed", self.venue.binary, *command("json-feed.md", "lockstep feed")[1:])
         ready = command("json-feed.md", f"curl -f http://{GATEWAY}/ready")
@@ -105,8 +102,7 @@ class Run:
 
     async def the_guides_commands_publish_both_feeds(self):
         venue = self.venue
-        password_hash = (await venue.lockstep("admin", "hash-password", input=PASSWORD + "\n")).strip()
-        settings = VENUE.format(hash=password_hash, order_port=ORDER_PORT, zone=self.began.hour - 12)
+        settings = VENUE.format(hash=venue.hash_password(), order_port=ORDER_PORT, zone=noon_zone())
         (venue.directory / "venue.toml").write_text(settings + blocks("market-data.md", "toml")[0])
         await venue.lockstep("format")
         await self.documented("market-data.md", "serve --check-config")
@@ -231,7 +227,7 @@ class Run:
                                      ("disable --venue --duration 1h", 1, "Halted", ["cancel_only"]), ("enable --venue", 1, "Trade", []),
                                      ("disable --venue", 1, "Halted", ["cancel_only"]), ("enable --venue", 1, "Trade", []),
                                      (f"open-day --far-ahead --date {next_day}", 2, "Trade", [])]:
-                await self.admin(*words.split())
+                await self.venue.admin(*words.split())
                 await eventually(lambda: check(*expected))
         finally:
             self.feed.terminate()     # cbpro's thread ends with its connection
@@ -245,7 +241,7 @@ STEPS = [Run.the_guides_commands_publish_both_feeds, Run.ccxt_does_not_take_a_fu
 
 async def run_all(binary, directory):
     results = []
-    with Processes(binary, directory) as venue:
+    with AsyncLauncher(binary, directory) as venue:
         async with contextlib.AsyncExitStack() as stack:
             run = Run(venue, stack)
             for step in STEPS:

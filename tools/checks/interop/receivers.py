@@ -8,7 +8,8 @@ import ccxt.pro
 import itch_book
 from nasdaq_protocols import soup
 
-from cluster import FEED_PORT, WAIT_SECONDS_MAX, expect
+from cluster import FEED_PORT, expect
+from launcher import WAIT_SECONDS_MAX
 
 #: Symbol -> ccxt's name of the product.
 MARKETS = {"AAPL": "AAPL/XXX", "XBT": "BTC/USD", "OIL-EUR": "OIL/EUR"}

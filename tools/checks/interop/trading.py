@@ -16,8 +16,9 @@ from pathlib import Path
 
 import ccxt.pro as ccxt
 
-from cluster import NODES, Processes, eventually, expect, run_isolated
+from cluster import NODES, expect, run_isolated
 from fix import NEXT_RELEASE
+from launcher import AsyncLauncher, eventually
 from market_data import passes
 from public_data import blocks, command
 from receivers import decimal
@@ -165,7 +166,7 @@ class Run:
 
     async def ccxt_trades_through_a_leader_kill(self):
         async def kill():
-            self.venue.kill(leader := await self.venue.leader())
+            self.venue.kill_node(leader := await self.venue.leader())
             await self.venue.leader()
             self.venue.start_node(leader)
 
@@ -184,9 +185,9 @@ class Run:
 
         async def upgrade_node(node):
             """An upgrade is refused, with nothing changed, during an election or while another node catches up."""
-            if not await runs_next("admin", "status", *venue._config(node)):
+            if not await runs_next("admin", "status", *venue.config(node)):
                 await venue.run(NEXT_RELEASE, "upgrade", "--duration=0s", "--probation=0s", "--leader-probation=0s",
-                                *venue._config(node))
+                                *venue.config(node))
 
         async def upgrade():
             await venue.run(NEXT_RELEASE, "feed", "upgrade", "--state-file", "feed.state")
@@ -245,8 +246,8 @@ STEPS = [Run.the_guides_commands_and_bot_work, Run.every_kind_of_order_works,
 
 async def the_demos_commands_work_when_pasted(binary, directory):
     """With a cluster, as in the README. tools/cli/tests/processes/demo.rs pastes those of a single node."""
-    with Processes(binary, directory) as venue:
-        demo = venue.start("demo", binary, "demo", "--cluster", "--stay", "--duration", "2s", "--dir", "demo")
+    with AsyncLauncher(binary, directory) as venue:
+        venue.start("demo", binary, "demo", "--cluster", "--stay", "--duration", "2s", "--dir", "demo")
         await eventually(lambda: expect("console of node 1" in venue.log("demo"), True, venue.log("demo")))
         cd, buy, look = re.search(r"\n(cd .*?)(# Buy.*?)(# See.*?)# Kill", venue.log("demo"), re.DOTALL).groups()
         assert f"http://{API}" in await venue.run("sh", "-ec", cd + "cat bot.py") and "127.0.0.1:9002" in buy, buy
@@ -256,8 +257,7 @@ async def the_demos_commands_work_when_pasted(binary, directory):
             assert re.search(rf"bought 0.01 at \d+.* and have {balance}\n", output), output
         output = await venue.run("sh", "-ec", cd + look)
         assert "BTC-USD trading" in output and "post_only_reprice is on" in output, output
-        demo.terminate()
-        expect(await asyncio.to_thread(demo.wait), 0, "the demo's exit code")
+        expect(await asyncio.to_thread(venue.stop, "demo"), 0, "the demo's exit code")
 
 
 async def run_all(binary, directory):

@@ -4,7 +4,6 @@ Usage: trading_attack.py BINARY DIRECTORY [CASE...], as root, with the Python en
 Only a wrong answer or a lost connection fails it, never a time.
 """
 
-import asyncio
 import contextlib
 import functools
 import json
@@ -20,7 +19,8 @@ from pathlib import Path
 
 import aiohttp
 
-from cluster import WAIT_SECONDS_MAX, eventually, expect, run_isolated
+from cluster import expect, run_isolated
+from launcher import WAIT_SECONDS_MAX, eventually
 from trading_venue import API, PRODUCT, SMALL, run_cases, terms
 
 HOST, TRADING_PORT, PUBLIC_PORT = "127.0.0.1", 9181, 9180

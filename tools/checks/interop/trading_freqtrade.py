@@ -14,7 +14,8 @@ import time
 from collections import defaultdict
 from decimal import Decimal
 
-from cluster import eventually, expect, run_isolated
+from cluster import expect, run_isolated
+from launcher import eventually
 from trading_venue import MARKET, SMALL, URLS, Venue
 
 TRADES, ENTRIES = 2, 3

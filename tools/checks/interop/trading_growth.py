@@ -3,7 +3,6 @@
 Usage: trading_growth.py BINARY DIRECTORY [CASE...], as root, with the Python environment of trading.py.
 """
 
-import asyncio
 import fcntl
 import json
 import os
@@ -13,7 +12,8 @@ from functools import partial
 
 from lockstep_client import Orders
 
-from cluster import PASSWORD, eventually, expect, run_isolated
+from cluster import expect, run_isolated
+from launcher import PASSWORD, eventually
 from trading_history import GAP, buy, check_history
 from trading_venue import PRODUCT, SMALL, run_cases
 
@@ -25,7 +25,7 @@ async def keys_leave_the_connections_that_other_sessions_need(venue):
     """Regression: idle keys with one order each took every connection, and the backend could not log in."""
     await venue.serve(*SMALL, "--set=network.connections_max=8", keys_max=7)
     keys = [*await venue.two_keys(), *[await venue.key(f"K{n}", "ALFA") for n in range(6)]]
-    status, message = await venue.doctor("API key limits", *venue._config(1))
+    status, message = await venue.doctor("API key limits", *venue.config(1))
     assert status == "warn" and "network.connections_max is 8" in message, message
     # The gateway has one connection of its own, and one stays free.
     for key in keys[:6]:
@@ -37,11 +37,11 @@ async def keys_leave_the_connections_that_other_sessions_need(venue):
 
     await expect_limit(keys[6], "network.connections_max of the node is 8")
     await expect_limit(keys[7], "keys_max (7)")
-    password_hash = (await venue.lockstep("admin", "hash-password", input=PASSWORD + "\n")).strip()
+    password_hash = venue.hash_password()
     for user in ("BACK1", "BACK2", "BACK3"):
         await venue.admin("define", "session", f"--user={user}", "--firm=BETA", f"--password-argon2id={password_hash}")
     # The next leader has seen no key's login, and must still know which connections are theirs.
-    await venue.lockstep("cluster", "transfer", *venue._config(await venue.leader()))
+    await venue.lockstep("cluster", "transfer", *venue.config(await venue.leader()))
     for key in keys[:6]:
         await key.get("/accounts")
     async with Orders(GATEWAY, "BACK1", PASSWORD, [PRODUCT]), Orders(GATEWAY, "BACK2", PASSWORD, [PRODUCT]), \

@@ -20,7 +20,8 @@ from functools import partial
 
 import ccxt
 
-from cluster import eventually, expect, run_isolated
+from cluster import expect, run_isolated
+from launcher import eventually
 from public_data import blocks
 from trading_venue import MARKET, PRODUCT, SMALL, refused, run_cases
 
@@ -100,7 +101,7 @@ async def ccxt_pages_through_2500_fills_after_a_restart(venue):
            [it for it in fills if start <= it["created_at"] <= end], "fills between two dates")
     expect(await venue.metric("history_rebuilds_total"), 0, "rebuilds of an intact file")
     # Regression: the gateway logged each new key's request for the retained sessions as a refused login.
-    expect((venue.directory / "gateway.log").read_text().count("the node rejected it"), 0, "refused logins")
+    expect(venue.log("gateway").count("the node rejected it"), 0, "refused logins")
 
     # Regression: after a restart between two of ccxt's pages, the rest of a sweep was skipped.
     cut = (await maker.get("/fills?limit=100"))[-1]["created_at"]
@@ -188,7 +189,7 @@ async def a_fill_that_expires_while_its_key_is_away_is_a_gap(venue):
     assert "BOT2 (0 h)" in (absent := await follow_guide(venue, find_keys)) and "BOT1" not in absent, absent
     await expire_streams(venue, venue.open_next_day)
     await check_gap(venue, maker, resting)
-    expect(await venue.doctor("absent API keys", *venue._config(1)), None, "absent keys")
+    expect(await venue.doctor("absent API keys", *venue.config(1)), None, "absent keys")
     start, end = re.findall(TIME, (await maker.get(f"/fills?order_id={resting['id']}", status=GAP))["message"])
     await follow_guide(venue, export, FROM=start, TO=end, KEY=maker.name)
     with open(venue.directory / "node-1/BOT2-executions.csv") as file:
@@ -274,12 +275,11 @@ async def check_promotion(venue, api_survives=False, loses_history=False):
     kept = await buy(taker, "kept")
 
     async def standby_has_the_trade():
-        assert "100000001" in await venue.lockstep("admin", "show", "balances", "ALFA", *venue._config(2))
+        assert "100000001" in await venue.lockstep("admin", "show", "balances", "ALFA", *venue.config(2))
 
     await eventually(standby_has_the_trade)
-    standby = venue.nodes.pop(2)
-    standby.terminate()
-    await asyncio.to_thread(standby.wait)
+    del venue.nodes[2]
+    await asyncio.to_thread(venue.stop, "node-2")
     void = await buy(taker, "void", 2)
     await taker.call("DELETE", f"/orders/{bid['id']}")
     await maker.order("sell", 1, 1010, client_oid="void")
@@ -288,11 +288,11 @@ async def check_promotion(venue, api_survives=False, loses_history=False):
         await venue.stop_api()
     if loses_history:
         venue.history_file.unlink()
-    venue.gateway.kill()
-    venue.kill(1)
+    venue.kill("gateway")
+    venue.kill_node(1)
     venue.start_node(2)
     await eventually(lambda: venue.lockstep("cluster", "promote", "--force", "--yes", "--fenced-by=killed", "--accept-loss=unknown",
-                                            "--enable-venue", *venue._config(2)))
+                                            "--enable-venue", *venue.config(2)))
     venue.start_gateway()
     if not api_survives:
         await venue.start_api()

@@ -26,7 +26,8 @@ from socket import create_connection
 
 from lockstep_client import Orders
 
-from cluster import NODES, ORDER_PORT, PASSWORD, eventually, expect, run_isolated
+from cluster import NODES, ORDER_PORT, expect, run_isolated
+from launcher import PASSWORD, eventually
 from trading_venue import API, PRODUCT, Key, Venue, signature
 
 FILLS, KEYS = 1_000_000, 1000
@@ -88,7 +89,7 @@ async def measure_keys(venue, count):
     await venue.serve()
     idle_key, _ = await venue.two_keys()
     idle = asyncio.ensure_future(idle_key.idle_connection(seconds=60))
-    config = venue._config(await venue.leader())
+    config = venue.config(await venue.leader())
     keys = [json.loads(await venue.lockstep("admin", "issue-key", f"K{n}", "--firm", ["ALFA", "BETA"][n % 2], "--json", *config))
             for n in range(count)]
     busy = keys[:BUSY_KEYS]
@@ -108,7 +109,7 @@ async def measure_return(venue, count):
     """Each key belongs to a firm of its own, and has an open order. After each restart, all of them ask for it at once."""
     await venue.serve()
     await eventually(lambda: venue.admin("set-reference-price", PRODUCT, "1000"))
-    admin = partial(venue.lockstep, "admin", "--yes", *venue._config(await venue.leader()))
+    admin = partial(venue.lockstep, "admin", "--yes", *venue.config(await venue.leader()))
     keys = []
     for number in range(count):
         firm = "".join(chr(ord("C") + number // 20 ** place % 20) for place in range(4))
@@ -116,18 +117,17 @@ async def measure_return(venue, count):
         await admin("deposit", firm, "1000", "USD", "--id", str(number + 1))
         keys.append(Key(venue.http, json.loads(await admin("issue-key", f"K{number}", "--firm", firm, "--json"))))
         await keys[-1].order("buy", 1, 990)
-    expect((await venue.doctor("API key limits", *venue._config(1)))[0], "pass", "the preset's limits")
+    expect((await venue.doctor("API key limits", *venue.config(1)))[0], "pass", "the preset's limits")
 
     async def restart_gateway():
-        venue.gateway.kill()
-        venue.gateway.wait()
+        venue.kill("gateway")
         venue.start_gateway()
 
     async def restart_everything():
         await venue.stop_api()
         await restart_gateway()
         for node in NODES:
-            venue.kill(node)
+            venue.kill_node(node)
         assert (caches := list(Path("/dev/shm").glob("lockstep-*.logins"))), "the nodes have no login cache"
         for cache in caches:
             cache.unlink()
@@ -152,7 +152,7 @@ async def measure_return(venue, count):
 
 async def sweep(venue, key, count):
     """Returns `count` orders of `key`, or a few more, with SWEEP fills each. Their maker uses OUCH, and has no history."""
-    password_hash = (await venue.lockstep("admin", "hash-password", input=PASSWORD + "\n")).strip()
+    password_hash = venue.hash_password()
     await venue.admin("define", "session", "--user=MAKER", "--firm=BETA", f"--password-argon2id={password_hash}")
     orders = []
     async with Orders(f"127.0.0.1:{ORDER_PORT}", "MAKER", PASSWORD, [PRODUCT]) as maker:

@@ -14,7 +14,8 @@ import cbpro
 import ccxt
 import coinbasepro
 
-from cluster import WAIT_SECONDS_MAX, eventually, expect, run_isolated
+from cluster import expect, run_isolated
+from launcher import WAIT_SECONDS_MAX, eventually
 from market_data import passes
 from trading_venue import MARKET, PRODUCT, SMALL, URLS, Key, Venue, refused, terms
 
@@ -118,8 +119,7 @@ async def fill_ids_are_the_public_ones_and_exact_in_javascript(venue, bot, other
 async def issue_key_as_0_3_0(venue, user, firm):
     """`user` has six characters, so it needs no padding."""
     passphrase = "K7M2XQ9WFE"
-    password_hash = await venue.lockstep("admin", "hash-password", input=passphrase + "\n")
-    await venue.admin("define", "session", "--user", user, "--firm", firm, "--password-argon2id", password_hash.strip())
+    await venue.admin("define", "session", "--user", user, "--firm", firm, "--password-argon2id", venue.hash_password(passphrase))
     secret = hmac.digest((venue.directory / "trading.key").read_bytes(), (user + passphrase).encode(), "sha256")
     return Key(venue.http, {"key": user, "passphrase": passphrase, "secret": base64.b64encode(secret).decode()})
 

@@ -21,7 +21,8 @@ import aiohttp
 import ccxt.pro as ccxt
 from lockstep_client import Orders
 
-from cluster import ORDER_PORT, WAIT_SECONDS_MAX, Cluster, cluster_settings, eventually, expect, extend_grace, noon_zone
+from cluster import ORDER_PORT, Cluster, cluster_settings, expect, extend_grace
+from launcher import WAIT_SECONDS_MAX, eventually, noon_zone
 from market_data import passes
 from public_data import command
 
@@ -39,7 +40,7 @@ class Venue(Cluster):
 
     def __init__(self, binary, directory):
         super().__init__(binary, directory)
-        self.nodes, self.numbers = {}, itertools.count(1)
+        self.numbers = itertools.count(1)
         self.history_file = directory / "feed.state.history"
         self.clients = contextlib.AsyncExitStack()
         self.api = None
@@ -71,15 +72,12 @@ class Venue(Cluster):
         lines = "".join(f"{name} = {value}\n" for name, value in settings.items())
         (self.directory / "trading.toml").write_text(lines + (self.directory / "gateway-1/trading.toml").read_text())
 
-    def start_node(self, node):
-        self.nodes[node] = self.start(f"node-{node}", self.binary, "serve", "--end-with-parent", *self._config(node))
-
     def start_gateway(self):
         self.gateway = self.start("gateway", self.binary, "gateway", "--end-with-parent", "--config", "gateway-1/gateway.toml")
 
     async def start_api(self, path="/ready"):
         words = [*command(GUIDE, "lockstep feed")[1:], f"--upstream={self.upstream}"]
-        self.api = self.start(f"feed-{next(self.numbers)}", self.binary, *words, start_new_session=True)
+        self.api = self.start("feed", self.binary, *words, start_new_session=True)
         await eventually(lambda: self.run("curl", "-f", f"http://{API}{path}"))
 
     async def stop_api(self, how=signal.SIGTERM):

@@ -2,15 +2,13 @@
 
 import os
 import re
-import signal
-import subprocess
-import threading
 import time
 from datetime import datetime, timezone
 from pathlib import Path
 
+from launcher import Launcher, wait_until
+
 FIRMS = {1: "ALFA", 2: "BRVO"}
-PASSWORD = "Secret1"
 # user -> (session id, firm, cancel on disconnect)
 USERS = {"ALICE": (1, "ALFA", False), "BOB": (2, "BRVO", False),
          "CAROL": (3, "BRVO", True), "RAW": (4, "ALFA", False),
@@ -18,7 +16,6 @@ USERS = {"ALICE": (1, "ALFA", False), "BOB": (2, "BRVO", False),
          "LOAD1": (5, "ALFA", False), "LOAD2": (6, "BRVO", False)}
 # Each scenario has its own instrument, so that it does not see the orders of others.
 SYMBOLS = [f"SYM{i:02}" for i in range(1, 25)]
-START_SECONDS_MAX = 60
 STOP_SECONDS_MAX = 20
 PEER_TIMEOUT_MS = 5000
 
@@ -27,19 +24,15 @@ class Venue:
     """Starts, stops and kills `serve`. The journal remains for the next start."""
 
     def __init__(self, binary, directory):
-        self.binary = str(binary)
-        self.directory = Path(directory)
+        self.launcher = Launcher(binary, directory, STOP_SECONDS_MAX)
+        self.binary, self.directory = self.launcher.binary, self.launcher.directory
         self.log_buffer = Path(f"/dev/shm/lockstep-interop-{os.getpid()}.log")
-        self.process = None
         self.address = None
         self.driver = None
-        self.output = []
         self.start_seconds = 0.0
         # The venue's midnight was half a day ago, so that no midnight comes during a run.
         self.utc_offset_hours = 12 - datetime.now(timezone.utc).hour
-        made = subprocess.run([self.binary, "admin", "hash-password"], input=PASSWORD + "\n",
-                              text=True, capture_output=True, check=True)
-        self.password_hash = made.stdout.strip()
+        self.password_hash = self.launcher.hash_password()
 
     def venue_seconds(self):
         """Returns the seconds since the venue's midnight."""
@@ -77,48 +70,33 @@ class Venue:
         """Changes the running venue's calendar. `close_at` is in seconds after the venue's midnight."""
         path = self.directory / "closing.toml"
         path.write_text(self._configuration("auto", "durable", close_at))
-        subprocess.run([self.binary, "admin", "apply", path, "--yes", "--config", path],
-                       check=True, capture_output=True)
+        self.launcher.admin("apply", path, "--config", path)
 
     def start(self, driver="auto", policy="durable"):
         """Starts the venue and waits until it listens."""
         path = self.directory / "venue.toml"
         path.write_text(self._configuration(driver, policy))
         if not (self.directory / "data" / "journal").exists():
-            subprocess.run([self.binary, "format", "--config", path], check=True, capture_output=True)
-        errors = open(self.directory / "serve.log", "a")
-        self.output = []
-        self.process = subprocess.Popen([self.binary, "serve", "--config", path],
-                                        stdout=subprocess.PIPE, stderr=errors, text=True)
-        errors.close()
-        listening = threading.Event()
-        threading.Thread(target=self._read, args=(listening,), daemon=True).start()
-        began = time.monotonic()
-        while not listening.wait(0.05):
-            if self.process.poll() is not None or time.monotonic() - began > START_SECONDS_MAX:
-                raise RuntimeError(f"serve did not start (exit {self.process.poll()}); its log:\n"
-                                   + (self.directory / "serve.log").read_text()[-2000:])
+            self.launcher.lockstep("format", "--config", path)
+        # `--end-with-parent` would end it with the calling thread.
+        self.launcher.start("serve", self.binary, "serve", "--config", path)
 
-    def _read(self, listening):
-        for line in self.process.stdout:
-            self.output.append(line.rstrip())
-            found = re.match(r"listening on ([\d.]+):(\d+) driver (\S+)", line)
-            if found:
-                self.address = (found[1], int(found[2]))
-                self.driver = found[3]
-                listening.set()
+        def listening():
+            self.launcher.check_runs("serve")
+            return re.search(r"^listening on ([\d.]+):(\d+) driver (\S+)\s", self.launcher.log("serve"), re.MULTILINE)
+
+        found = wait_until("the venue's address", listening, details=lambda: self.launcher.log("serve")[-2000:])
+        self.address, self.driver = (found[1], int(found[2])), found[3]
 
     def terminate(self):
         """Stops the venue with SIGTERM, as an operator does. Returns the exit code."""
-        self.process.send_signal(signal.SIGTERM)
-        return self.process.wait(STOP_SECONDS_MAX)
+        return self.launcher.stop("serve")
 
     def kill(self):
         """Kills the process with SIGKILL."""
-        self.process.kill()
-        self.process.wait(STOP_SECONDS_MAX)
+        self.launcher.kill("serve")
 
     def clean_up(self):
-        if self.process is not None and self.process.poll() is None:
+        if self.launcher.runs("serve"):
             self.kill()
         self.log_buffer.unlink(missing_ok=True)

@@ -20,7 +20,7 @@ from decimal import Decimal
 from pathlib import Path
 
 from client_checker import ACCEPTANCES, ANSWERS, Report, Request, Terms
-from nodes import PASSWORD
+from launcher import PASSWORD
 
 sys.path.insert(0, str(Path(__file__).absolute().parents[3] / "net/python/src"))
 from lockstep_client import Orders, VenueError  # noqa: E402

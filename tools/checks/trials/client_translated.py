@@ -14,7 +14,7 @@ from http.client import HTTPConnection, HTTPException
 from client_checker import Listing
 from client_drivers import MAIN, PAUSE_SECONDS, RESTART_SECONDS, Driver
 from fix_traders import FixTrader
-from nodes import PASSWORD
+from launcher import PASSWORD
 
 FIX_SIDES = {"buy": "1", "sell": "2"}
 FIX_TIMES_IN_FORCE = {"day": "0", "gtc": "1", "ioc": "3"}

@@ -22,8 +22,9 @@ import fix_trial
 from client_checker import CLIENTS, Export, Journal, Terms, check, check_counts, count, summarize
 from client_drivers import BARRIER, CORRECTED, DECIMALS, MAIN, RELISTED, SYMBOLS, CommandDriver, PythonDriver, RustDriver
 from client_translated import ApiDriver, FixDriver
+from launcher import PASSWORD
 from network import Network
-from nodes import PASSWORD, PORT, PresetCluster
+from nodes import PORT, PresetCluster
 
 VOTERS = [1, 2, 3]
 STANDBY = 4

@@ -23,8 +23,9 @@ from decimal import Decimal
 from pathlib import Path
 
 from fix_traders import FixTrader
+from launcher import PASSWORD
 from network import Network
-from nodes import PASSWORD, PORT, SYMBOLS, Cluster
+from nodes import PORT, SYMBOLS, Cluster
 
 USERS = ["ALICE", "BOB", "CAROL"]
 FIX_PORT = 9878

@@ -6,6 +6,7 @@ partition moves the links of one side to a third bridge. A distant node reaches 
 """
 
 import os
+import shutil
 import subprocess
 import sys
 import time
@@ -19,6 +20,17 @@ BLACK_HOLE = "02:00:00:00:00:01"
 
 def ip(*words):
     subprocess.run(["ip", *words], check=True, capture_output=True, text=True)
+
+
+def has_namespaces():
+    """Prints SKIP and the reason if this host cannot give each node a network."""
+    if os.geteuid() != 0:
+        print("SKIP: a network for each node needs root")
+        return False
+    if missing := [tool for tool in ("ip", "ss", "unshare", "nsenter", "mount") if not shutil.which(tool)]:
+        print(f"SKIP: not installed: {', '.join(missing)}")
+        return False
+    return True
 
 
 class Network:

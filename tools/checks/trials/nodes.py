@@ -8,11 +8,10 @@ import signal
 import string
 import subprocess
 import tempfile
-import time
-from datetime import datetime, timezone
 from itertools import product
 
-PASSWORD = "Secret1"
+from launcher import Launcher, noon_zone, wait_until
+
 SYMBOLS = ["AAAA", "BBBB"]
 FIRMS = ["ALFA", "BRVO"]
 #: Of a funded cluster. Each symbol is its instrument's base currency.
@@ -22,6 +21,8 @@ DROP_COPY_PORT = 9200
 DROP_COPY_USER = "BOOKS"
 WAIT_SECONDS_MAX = 30
 JOIN_SECONDS_MAX = 90
+#: With 65,535 firms, `init` checks a large definition for each node.
+INIT_SECONDS_MAX = 600
 
 
 class Node:
@@ -33,8 +34,9 @@ class Node:
         self.binary = None
         self.process = None
         self.config = directory / "venue.toml"
+        #: Its name in the cluster's Launcher.
+        self.name = f"{directory.name}/serve"
         self.log = directory / "serve.log"
-        self.log_start = 0
 
     @property
     def runs(self):
@@ -57,22 +59,18 @@ class Cluster:
             if disk_mib:
                 # It disappears with the namespace of this process.
                 (node.directory / "data").mkdir()
-                subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={disk_mib}m", "none",
-                                node.directory / "data"], check=True)
+                self.launcher.run("mount", "-t", "tmpfs", "-o", f"size={disk_mib}m", "none", node.directory / "data")
         self._configure()
-        for node in self.nodes.values():
-            self._command(node, "format")
+        for number in self.nodes:
+            self.run(number, "format")
 
     def _prepare(self, binary, directory, network):
         self.binary, self.directory, self.network = str(binary), directory, network
+        self.launcher = Launcher(binary, directory, WAIT_SECONDS_MAX)
         self.nodes = {}
         # A socket's path has at most 107 bytes, which the trial's directory may exceed.
         self.sockets = tempfile.TemporaryDirectory(prefix="lockstep-trial-")
-        made = subprocess.run([self.binary, "admin", "hash-password"], input=PASSWORD + "\n",
-                              text=True, capture_output=True, check=True)
-        self.password_hash = made.stdout.strip()
-        # The venue's midnight was half a day ago, so that no midnight comes during a run.
-        self.zone = datetime.now(timezone.utc).hour - 12
+        self.password_hash, self.zone = self.launcher.hash_password(), noon_zone()
 
     def socket(self, number):
         return f"{self.sockets.name}/{number}.sock"
@@ -92,14 +90,14 @@ class Cluster:
         node = self._create(len(self.addresses) + 1)
         self.network.add(node.number)
         self._configure()
-        self._command(node, "format").check_returncode()
+        self.run(node.number, "format")
         return node.number
 
     def add_standby(self, at, number, *options, files=()):
         """Follows docs/how-to/standby.md, and also copies `files` from node `at`. `options` are for `lockstep join`."""
         node = Node(number, self.directory / f"node-{number}")
         node.directory.mkdir()
-        subprocess.run(["cp", "-a", "cluster.key", "gateway-keys", *files, node.directory], cwd=self.nodes[at].directory, check=True)
+        self.launcher.run("cp", "-a", "cluster.key", "gateway-keys", *files, node.directory, cwd=self.nodes[at].directory)
         self.join(at, ["cluster", "add", "--standby"], [node], "--host", f"10.87.1.{number}/10.87.2.{number}", *options)
 
     def join(self, at, words, nodes, *options):
@@ -113,9 +111,7 @@ class Cluster:
                     assert line, f"{words} has printed no command for node {node.number}:\n{output}"
                     output += line
                 join = [*shlex.split(printed[1]), *options, "--no-start", "--set", f"admin.socket={self.socket(node.number)}"]
-                done = subprocess.run([*self.network.inside(node.host), self.binary, *join], cwd=node.directory,
-                                      capture_output=True, text=True)
-                assert done.returncode == 0, f"{join}: {done.stderr}"
+                self.launcher.run(*self.network.inside(node.host), self.binary, *join, cwd=node.directory, timeout=JOIN_SECONDS_MAX)
                 self.nodes[node.number] = node
                 self.start(node.number)
             output += command.stdout.read()
@@ -137,7 +133,7 @@ class Cluster:
             "[acknowledge]", f'policy = "{self.policy}"', "allow_volatile = true",
             "[network]", f'listen = "10.87.2.{node.number}:{PORT}"',
             "[journal]", f"segment_bytes = {4 << 20}", f"log_buffer_bytes = {4 << 20}",
-            "[day]", f'time_zone = "Etc/GMT{self.zone:+d}"', 'after_outage = "trade"',
+            "[day]", f'time_zone = "{self.zone}"', 'after_outage = "trade"',
             "[capacity]", "open_orders_max = 100000", "instruments_max = 4", "sessions_max = 16",
             "firms_max = 4", "price_levels_max = 10000",
             "[cluster]", f"node = {node.number}", 'key_file = "../cluster.key"',
@@ -168,35 +164,33 @@ class Cluster:
                 f'password_argon2id = "{self.password_hash}"\n')
 
     def _command(self, node, *words):
-        words = [node.binary or self.binary, *words, "--config", str(node.config)]
-        return subprocess.run(words, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
+        return [node.binary or self.binary, *words, "--config", node.config]
 
     def run(self, number, *words):
         """Returns the output of a command that must succeed."""
-        done = self._command(self.nodes[number], *words)
-        assert done.returncode == 0, f"{' '.join(words)} on node {number}: {done.stdout}{done.stderr}"
-        return done.stdout
+        return self.launcher.run(*self._command(self.nodes[number], *words))
+
+    def attempt(self, number, *words):
+        """Returns the result of a command that may fail."""
+        return self.launcher.attempt(*self._command(self.nodes[number], *words))
 
     def start(self, number):
         node = self.nodes[number]
-        with open(node.log, "a") as log:
-            node.log_start = log.tell()
-            node.process = subprocess.Popen(
-                [*self.network.inside(node.host), node.binary or self.binary, "serve", "--end-with-parent",
-                 "--config", str(node.config)],
-                stdout=log, stderr=subprocess.STDOUT)
+        serve = self._command(node, "serve", "--end-with-parent")
+        node.process = self.launcher.start(node.name, *self.network.inside(node.host), *serve)
+
+    def log(self, number):
+        """The node's output since its latest start."""
+        return self.launcher.log(self.nodes[number].name)
 
     def kill(self, number):
         """SIGKILL."""
-        self.nodes[number].process.kill()
-        self.nodes[number].process.wait()
+        self.launcher.kill(self.nodes[number].name)
 
     def stop(self, number, may_be_starting=False):
         """SIGTERM. Returns the state hash that the node prints, which a node that is still starting does not have."""
-        node = self.nodes[number]
-        node.process.terminate()
-        code = node.process.wait(WAIT_SECONDS_MAX)
-        lines = node.log.read_bytes()[node.log_start:].decode().splitlines()
+        code = self.launcher.stop(self.nodes[number].name)
+        lines = self.log(number).splitlines()
         ended = f"node {number} exited with {code}:\n" + "\n".join(lines[-20:])
         if may_be_starting and not any(line.startswith("listening on") for line in lines):
             # The signal handlers are installed when the configuration has been read.
@@ -211,9 +205,7 @@ class Cluster:
         """Exports a table from the log of a stopped node."""
         node = self.nodes[number]
         out = node.directory / f"export-{table}"
-        words = [self.binary, "journal", "export", node.directory / "data", "--format", "csv", "--table", table,
-                 "--out", out]
-        subprocess.run(words, capture_output=True, check=True, timeout=WAIT_SECONDS_MAX)
+        self.launcher.lockstep("journal", "export", node.directory / "data", "--format", "csv", "--table", table, "--out", out)
         return out / f"{table}.csv"
 
     def freeze(self, number):
@@ -224,22 +216,18 @@ class Cluster:
 
     def view(self, number):
         """The output of `cluster status`, or None."""
-        node = self.nodes[number]
-        if not node.runs:
+        if not self.nodes[number].runs:
             return None
-        done = self._command(node, "cluster", "status", "--json", "--timeout", "2s")
+        done = self.attempt(number, "cluster", "status", "--json", "--timeout", "2s")
         return json.loads(done.stdout) if done.returncode == 0 else None
 
     def leader(self):
         """The node that reports itself as leader in the highest term."""
-        until = time.monotonic() + WAIT_SECONDS_MAX
-        while time.monotonic() < until:
-            views = [view for number in self.nodes if (view := self.view(number))]
-            leading = [view for view in views if view["role"] == "leader"]
-            if leading:
-                return max(leading, key=lambda view: view["term"])["node"]
-            time.sleep(0.05)
-        raise AssertionError("no leader:\n" + self.tails())
+        def leading():
+            return [view for number in self.nodes if (view := self.view(number)) and view["role"] == "leader"]
+
+        views = wait_until("a leader", leading, WAIT_SECONDS_MAX, 0.05, self.tails)
+        return max(views, key=lambda view: view["term"])["node"]
 
     def tails(self):
         return "\n".join(f"--- node {node.number}\n" + "\n".join(
@@ -247,23 +235,17 @@ class Cluster:
 
     def await_converged(self):
         """Waits until all nodes run and have the same applied index and digest."""
-        until = time.monotonic() + WAIT_SECONDS_MAX
-        while time.monotonic() < until:
+        def is_converged():
             views = [self.view(number) for number in self.nodes]
-            if all(views):
-                own = [member["digest"] for view in views for member in view["members"]
-                       if member["node"] == view["node"]]
-                seen = {(digest["index"], digest["digest"]) for digest in own}
-                if len(seen) == 1:
-                    return seen.pop()
-            time.sleep(0.1)
-        raise AssertionError("the nodes did not converge:\n" + self.tails())
+            if not all(views):
+                return False
+            own = [member["digest"] for view in views for member in view["members"] if member["node"] == view["node"]]
+            return len({(digest["index"], digest["digest"]) for digest in own}) == 1
+
+        wait_until("the nodes to converge", is_converged, WAIT_SECONDS_MAX, 0.1, self.tails)
 
     def close(self):
-        for node in self.nodes.values():
-            if node.runs:
-                node.process.kill()
-                node.process.wait()
+        self.launcher.kill_all()
 
 
 class PresetCluster(Cluster):
@@ -274,7 +256,7 @@ class PresetCluster(Cluster):
         template = directory / "template.toml"
         self._init("--preset", "continuous", "--config", template)
         text = re.sub(r'password_argon2id = ".*"', f'password_argon2id = "{self.password_hash}"', template.read_text())
-        text = text.replace('time_zone = "UTC"', f'time_zone = "Etc/GMT{self.zone:+d}"')
+        text = text.replace('time_zone = "UTC"', f'time_zone = "{self.zone}"')
         text = re.sub(r"firms_max = (\d+)", lambda found: f"firms_max = {max(firms, int(found[1]))}", text)
         # The preset's codes begin with A and B.
         for number, code in zip(range(3, firms + 1), product("CDEF", *[string.ascii_uppercase] * 3)):
@@ -290,5 +272,4 @@ class PresetCluster(Cluster):
             node.config.write_text(re.sub(r"\[feed]\nlisten = .*(\nnetworks = .*)?", feed, text))
 
     def _init(self, *words):
-        done = subprocess.run([self.binary, "init", *words], cwd=self.directory, capture_output=True, text=True)
-        assert done.returncode == 0, done.stderr
+        self.launcher.lockstep("init", *words, timeout=INIT_SECONDS_MAX)

@@ -11,7 +11,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from fix_traders import FixTrader
-from nodes import DROP_COPY_PORT, DROP_COPY_USER, PASSWORD, PORT
+from launcher import PASSWORD
+from nodes import DROP_COPY_PORT, DROP_COPY_USER, PORT
 
 REPOSITORY = Path(__file__).absolute().parents[3]
 sys.path.insert(0, str(REPOSITORY / "net/python/src"))

@@ -215,10 +215,10 @@ def restart(trial):
     size = max(trial.directory.glob("node-1/data/journal/*.snapshot")).stat().st_size
     memory = trial.memory()
     seconds = []
-    for number, node in trial.cluster.nodes.items():
+    for number in trial.cluster.nodes:
         trial.cluster.stop(number)
         seconds.append(trial.start_node(number))
-        check(b"from the snapshot" in node.log.read_bytes()[node.log_start:], f"node {number} has loaded no snapshot")
+        check("from the snapshot" in trial.cluster.log(number), f"node {number} has loaded no snapshot")
         trial.trade()
     logons = trial.fix_broker.logons
     fix_trial.restart(trial)

@@ -11,7 +11,8 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from nodes import DROP_COPY_PORT, DROP_COPY_USER, PASSWORD, PresetCluster
+from launcher import PASSWORD
+from nodes import DROP_COPY_PORT, DROP_COPY_USER, PresetCluster
 from wallet import Wallet  # first, because it adds the package to the path
 from lockstep_client import Transfer, TransferRequest
 

@@ -6,8 +6,9 @@ import socket
 import threading
 import time
 
+from launcher import PASSWORD
 from ledger import ONE, Request, check_funds
-from nodes import ASSETS, DROP_COPY_PORT, DROP_COPY_USER, PASSWORD, WAIT_SECONDS_MAX
+from nodes import ASSETS, DROP_COPY_PORT, DROP_COPY_USER, WAIT_SECONDS_MAX
 from traders import Lost, Session
 
 ACCOUNTS = [0, 1, 2]

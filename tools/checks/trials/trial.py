@@ -14,9 +14,7 @@ import argparse
 import filecmp
 import os
 import random
-import shutil
 import signal
-import subprocess
 import sys
 import time
 import traceback
@@ -25,8 +23,9 @@ from pathlib import Path
 
 from bypass_trial import BypassCluster, bypassed_links
 from checker import check_history
-from network import Network
-from nodes import PASSWORD, Cluster
+from launcher import PASSWORD, enter_namespaces, recreate
+from network import Network, has_namespaces
+from nodes import Cluster
 from operations import operator_commands
 from traders import History, Trader
 from treasurer import Treasurer
@@ -333,19 +332,10 @@ def main():
     parser.add_argument("--earlier", type=os.path.abspath, help="the release from which bypassed_links upgrades; by default BINARY")
     parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
-    if not arguments.inside:
-        if os.geteuid() != 0:
-            print("SKIP: a network for each node needs root")
-            return 0
-        if missing := [tool for tool in ("ip", "ss", "unshare", "nsenter", "mount") if not shutil.which(tool)]:
-            print(f"SKIP: not installed: {', '.join(missing)}")
-            return 0
-        words = ["unshare", "--net", "--mount", sys.executable, __file__, "--inside"]
-        return subprocess.run([*words, *sys.argv[1:]]).returncode
-    # Killed nodes leave their log buffers behind. This file system disappears with the namespace.
-    subprocess.run(["mount", "-t", "tmpfs", "none", "/dev/shm"], check=True)
-    shutil.rmtree(arguments.directory, ignore_errors=True)
-    arguments.directory.mkdir(parents=True)
+    if not has_namespaces():
+        return 0
+    enter_namespaces()
+    recreate(arguments.directory)
     failed = run(arguments.binary.absolute(), arguments.directory.absolute(), arguments.trials, arguments.seed, arguments.earlier)
     return 1 if failed else 0
 

@@ -13,7 +13,6 @@ import random
 import re
 import shutil
 import sqlite3
-import subprocess
 import sys
 import threading
 import time
@@ -24,8 +23,9 @@ from pathlib import Path
 
 from checker import check
 from ledger import read_ledger, units
+from launcher import PASSWORD, Launcher, wait_until
 from network import Network
-from nodes import DROP_COPY_PORT, DROP_COPY_USER, PASSWORD, PORT, PresetCluster
+from nodes import DROP_COPY_PORT, DROP_COPY_USER, PORT, PresetCluster
 
 PACKAGE = Path(__file__).absolute().parents[3] / "net/python"
 sys.path.insert(0, str(PACKAGE / "src"))
@@ -35,17 +35,17 @@ GUIDE = PACKAGE / "../../docs/how-to/recover-wallet.md"
 VOTERS = [1, 2, 3]
 STANDBY = 4
 NEW_STANDBY = 5
+WAIT_SECONDS_MAX = 90
 
 
 class WalletTrial:
     def __init__(self, binary, directory, seed, nodes):
         self.directory = directory
-        directory.mkdir()
+        self.launcher = Launcher(binary, directory, WAIT_SECONDS_MAX)
         self.network = Network(range(1, nodes + 1))
         self.cluster = PresetCluster(binary, directory, self.network, VOTERS, [STANDBY])
         self.random = random.Random(seed)
         self.wallet = None
-        self.log_start = 0
         self.executions = 0
         self.stopping = threading.Event()
         self.traders = [threading.Thread(target=asyncio.run, args=[self.trade(user, seed)], daemon=True)
@@ -92,29 +92,21 @@ class WalletTrial:
         nodes = ",".join(f"10.87.2.{number}:{DROP_COPY_PORT}" for number in self.cluster.nodes)
         words = [sys.executable, "-B", PACKAGE / "examples/wallet.py", self.cluster.socket(node), nodes, DROP_COPY_USER]
         environment = os.environ | {"LOCKSTEP_PASSWORD": PASSWORD, "PYTHONPATH": str(PACKAGE / "src")}
-        with open(self.directory / "wallet.log", "a") as log:
-            self.log_start = log.tell()
-            self.wallet = subprocess.Popen([*words, *durability], cwd=self.directory, env=environment, stderr=log)
+        self.wallet = self.launcher.start("wallet", *words, *durability, env=environment)
 
     def kill_wallet(self):
-        if self.wallet:
-            self.wallet.kill()
-            self.wallet.wait()
+        self.launcher.kill("wallet")
 
     def await_warning(self, text):
         """Waits until the running wallet has logged `text`."""
-        log = self.directory / "wallet.log"
-        self.wait(f"the warning {text!r}", lambda: text in log.read_text()[self.log_start:])
+        self.wait(f"the warning {text!r}", lambda: text in self.launcher.log("wallet"))
 
     def one(self, query):
         return self.db.execute(f"SELECT {query}").fetchone()[0]
 
     def wait(self, what, condition):
-        until = time.monotonic() + 90
-        while not condition():
-            assert self.wallet.poll() is None, "the wallet has exited:\n" + (self.directory / "wallet.log").read_text()
-            assert time.monotonic() < until, f"timed out waiting for {what}:\n{self.cluster.tails()}"
-            time.sleep(0.002)
+        """The wallet must keep running meanwhile."""
+        wait_until(what, lambda: condition() or self.launcher.check_runs("wallet"), WAIT_SECONDS_MAX, 0.002, self.cluster.tails)
 
     def request(self, transfers):
         self.db.execute("BEGIN IMMEDIATE")
@@ -172,9 +164,7 @@ class WalletTrial:
             "PATH": f"{self.directory}:{Path(sys.executable).parent}:{os.environ['PATH']}", "BINARY": self.cluster.binary,
             "PYTHONPATH": str(PACKAGE / "src"), "PYTHONDONTWRITEBYTECODE": "1",
             "LOCKSTEP_CONFIG": str(self.cluster.nodes[STANDBY].config), "ADMIN_SOCKET": self.cluster.socket(STANDBY)}
-        done = subprocess.run(["sh", "-ec", command], cwd=self.directory, env=environment, capture_output=True, text=True)
-        check(done.returncode == code, f"{command.strip()} exited with {done.returncode}: {done.stdout}{done.stderr}")
-        return done.stdout
+        return self.launcher.run("sh", "-ec", command, code=code, env=environment)
 
     def finish(self):
         self.stopping.set()
@@ -372,7 +362,7 @@ def miss_outcomes(trial):
     trial.guide("list", 1)
     trial.request([(None, 1, "0", "USD")])
     check(trial.wallet.wait(60) != 0, "the wallet has not noticed the missing outcomes")
-    number = re.findall(r"continues with (\d+)", (trial.directory / "wallet.log").read_text())[-1]
+    number = re.findall(r"continues with (\d+)", trial.launcher.log("wallet"))[-1]
     for last, code in [("unknown", 1), ("refused", 0)]:
         # The export of a running node may end before its latest commit.
         trial.kill_wallet()
@@ -459,7 +449,7 @@ def debit(trial):
 
 def copy_data(trial, name):
     trial.cluster.stop(STANDBY)
-    subprocess.run(["cp", "-a", trial.cluster.nodes[STANDBY].directory / "data", trial.directory / name], check=True)
+    trial.launcher.run("cp", "-a", trial.cluster.nodes[STANDBY].directory / "data", name)
     trial.cluster.start(STANDBY)
     trial.cluster.leader()
     return trial.directory / name

@@ -15,7 +15,7 @@ import ccxt
 from checker import check, ouch50
 from fix_traders import FixTrader
 from fix_trial import FIX_PORT, WAIT_SECONDS_MAX
-from nodes import PASSWORD
+from launcher import PASSWORD
 from traders import Trader
 from upgrade.checker import Facts, Fill
 

@@ -11,8 +11,9 @@ from contextlib import closing
 from pathlib import Path
 
 from checker import check
+from launcher import PASSWORD
 from ledger import read_ledger, units
-from nodes import DROP_COPY_PORT, DROP_COPY_USER, PASSWORD
+from nodes import DROP_COPY_PORT, DROP_COPY_USER
 from upgrade.site import NODES, STANDBY
 
 #: The wallet syncs each transaction, and the disk is busy with four nodes.

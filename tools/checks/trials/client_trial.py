@@ -9,26 +9,21 @@ import hmac
 import json
 import random
 import re
-import shutil
-import socket
-import subprocess
 import sys
-import threading
 import time
 from contextlib import suppress
 from decimal import Decimal
 
-import fix_trial
 from client_checker import CLIENTS, Export, Journal, Terms, check, check_counts, count, summarize
 from client_drivers import BARRIER, CORRECTED, DECIMALS, MAIN, RELISTED, SYMBOLS, CommandDriver, PythonDriver, RustDriver
+from client_relay import Relay
 from client_translated import ApiDriver, FixDriver
-from launcher import PASSWORD
-from network import Network
-from nodes import PORT, PresetCluster
+from launcher import PASSWORD, edit
+from nodes import PORT
+from sites import FIX_PORT, Site, main
 
 VOTERS = [1, 2, 3]
 STANDBY = 4
-GATEWAY = ("127.0.0.1", 9002)
 NODES = [f"10.87.2.{number}:{PORT}" for number in [*VOTERS, STANDBY]]
 #: Each user has a firm of its own, because the orders of one firm do not trade with each other.
 FIRMS = {"RUST": "ALFA", "PYTHON": "BETA", "CMD": "CAAA", "FIX": "CAAB", "API": "CAAC"}
@@ -43,96 +38,37 @@ PAGE_BYTES = 4100
 HEADER_BYTES = 8
 
 
-class Relay(threading.Thread):
-    """Forwards one client's connections to the gateway, and can stop an order in flight."""
-
-    def __init__(self):
-        super().__init__(daemon=True)
-        self.listener = socket.create_server(("127.0.0.1", 0))
-        self.address = "%s:%d" % self.listener.getsockname()
-        self.released = threading.Event()
-        self.released.set()
-        self.symbol = self.stopped_ref = None
-        self.start()
-
-    def stop_next_order(self, symbol, disconnect):
-        """Until `released` is set again, the order is delayed or lost with its connection, and new connections are closed."""
-        self.stopped_ref, self.disconnect = None, disconnect
-        self.symbol = symbol.ljust(8).encode()
-
-    def run(self):
-        while True:
-            client, _ = self.listener.accept()
-            threading.Thread(target=self.serve, args=[client], daemon=True).start()
-
-    def serve(self, client):
-        with client, suppress(OSError), socket.create_connection(GATEWAY) as gateway:
-            if self.released.is_set():
-                for end in (client, gateway):
-                    end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                threading.Thread(target=self.forward_responses, args=[gateway, client], daemon=True).start()
-                try:
-                    self.forward_requests(client, gateway)
-                finally:
-                    gateway.shutdown(socket.SHUT_RDWR)
-
-    def forward_requests(self, client, gateway):
-        with client.makefile("rb") as packets:
-            while length := packets.read(2):
-                packet = packets.read(int.from_bytes(length))
-                # Unsequenced Data with an Enter Order.
-                if packet[:2] == b"UO" and packet[11:19] == self.symbol:
-                    self.released.clear()
-                    self.symbol, self.stopped_ref = None, int.from_bytes(packet[2:6])
-                    if self.disconnect:
-                        return client.shutdown(socket.SHUT_RDWR)
-                    self.released.wait()
-                gateway.sendall(length + packet)
-
-    @staticmethod
-    def forward_responses(gateway, client):
-        with suppress(OSError):
-            while received := gateway.recv(1 << 16):
-                client.sendall(received)
-        with suppress(OSError):
-            client.shutdown(socket.SHUT_RDWR)
-
-
-class Trial(fix_trial.Trial):
+class Trial(Site):
     def __init__(self, binary, directory, seed, dev):
-        self.binary, self.directory, self.seed, self.dev = binary, directory, seed, dev
+        super().__init__(binary, directory, VOTERS, [STANDBY], firms=len(FIRMS))
+        self.seed, self.dev = seed, dev
         self.random = random.Random(seed)
-        self.network = Network([*VOTERS, STANDBY])
-        self.cluster = PresetCluster(binary, directory, self.network, VOTERS, [STANDBY], firms=len(FIRMS))
         self.journal = Journal()
-        self.traders, self.processes = [], {}
         self.relays = {client: Relay() for client in OUCH_CLIENTS}
         self.decimals = {}
         self.old_site = Export()
         self.exports = 0
 
-    def start(self):
-        # `init` has written the services' files for a single node on this host, and the cluster's key into gateway-1.
-        shutil.copy(self.directory / "gateway-1/gateway.key", self.directory)
-        config = self.directory / "gateway.toml"
-        config.write_text(re.sub(r"(?m)^nodes = .*", f"nodes = {NODES}", config.read_text()))
+    def start_nodes(self):
+        self.configure_gateway(NODES)
         # The API's client reads its whole history at each poll.
-        config = self.directory / "trading.toml"
-        config.write_text("requests_per_second_max = 10000\n" + config.read_text())
+        edit(self.directory / "trading.toml", r"\A", "requests_per_second_max = 10000\n")
         for number, node in self.cluster.nodes.items():
             # `lockstep order` logs in for each order.
-            node.config.write_text(node.config.read_text() + "\n[logins]\nuser_logins_max = 0\n")
+            edit(node.config, r"\Z", "\n[logins]\nuser_logins_max = 0\n")
             self.cluster.start(number)
+
+    def start_clients(self):
         for symbol in SYMBOLS:
             self.define(symbol, DECIMALS)
         for user in ["RUST", "PYTHON", "CMD", "FIX"]:
-            self.admin("define", "session", "--user", user, "--firm", FIRMS[user], "--cancel-on-disconnect=false",
-                       "--password-argon2id", self.cluster.password_hash)
+            self.define_session(user, FIRMS[user])
         key = json.loads(self.admin("issue-key", "API", "--firm", FIRMS["API"], "--json", "--key-file", "trading.key"))
         for service in ["gateway", "fix", "api"]:
             self.spawn(service)
         self.create_clients(key)
-        self.start_clients()
+        for trader in self.traders:
+            trader.start()
         self.trade()
 
     def create_clients(self, key):
@@ -141,7 +77,7 @@ class Trial(fix_trial.Trial):
             RustDriver(journal, "RUST", seed, self.dev, relays["rust"].address, self.decimals, self.directory / "rust.log"),
             PythonDriver(journal, "PYTHON", seed, relays["python"].address, self.directory / "python.log"),
             CommandDriver(journal, "CMD", seed, self.binary, relays["command"].address),
-            FixDriver(journal, "FIX", seed, ("127.0.0.1", fix_trial.FIX_PORT)),
+            FixDriver(journal, "FIX", seed, ("127.0.0.1", FIX_PORT)),
             ApiDriver(journal, seed, **key),
         ]
         self.clients = {trader.client: trader for trader in self.traders}
@@ -158,33 +94,15 @@ class Trial(fix_trial.Trial):
         mac = hmac.digest((self.directory / "trading.key").read_bytes(), text.encode(), "sha256")
         return "".join(chr(ord("!") + byte % 64) for byte in mac[:10])
 
-    def spawn(self, service):
-        if service != "api":
-            return super().spawn(service)
-        upstream = ",".join(f"10.87.2.{number}:9100" for number in self.cluster.nodes)
-        words = ["feed", "--end-with-parent", "--state-file", "feed.state", "--trading-api", "trading.toml",
-                 "--upstream", upstream]
-        with open(self.directory / "api.log", "a") as log:
-            self.processes["api"] = subprocess.Popen([self.binary, *words], cwd=self.directory, stdout=log, stderr=log)
-
-    def running(self, service):
-        process = self.processes[service]
-        assert process.poll() is None, f"{service} has exited with {process.returncode}; see {self.directory}/{service}.log"
-        return process
-
-    def kill(self, service):
-        process = self.running(service)
-        process.kill()
-        process.wait()
+    def crash(self, service):
+        self.check_runs(service)
+        self.kill(service)
 
     def destroy_translator(self):
-        self.kill("fix")
-        shutil.rmtree(self.directory / "fix.state.d")
+        self.kill_translator()
+        self.delete_translator_state()
         self.wait("the FIX client's disconnect", lambda: not self.clients["fix"].link.is_logged_on)
         self.clients["fix"].runs += 1
-
-    def admin(self, *words):
-        return self.at_leader("admin", "--yes", "--timeout", "60s", *words)
 
     def define(self, symbol, decimals):
         prices, quantities = decimals
@@ -249,9 +167,7 @@ class Trial(fix_trial.Trial):
 
         with suppress(AssertionError):
             self.wait("the last fills", is_delivered)
-        for trader in self.traders:
-            if trader.failure:
-                raise trader.failure
+        self.raise_failures()
         lost = self.old_site.all_fills() - export.all_fills()
         assert any(fill.user == "FIX" for fill in lost), "the promotion has lost no fill of the FIX client"
         assert any(fill.user == "FIX" for fill in self.old_site.all_fills() - lost), "no fill of the FIX client has survived"
@@ -288,7 +204,7 @@ def take_number(trial, client):
 
 def gateway_outage(trial, *second_logins):
     """The outage exceeds `stale_after`. Meanwhile, other logins take the next UserRefNums of the given clients."""
-    trial.kill("gateway")
+    trial.crash("gateway")
     time.sleep(1.5)
     for client in second_logins:
         trial.enter_elsewhere(client)
@@ -319,7 +235,7 @@ def relist(trial):
     halt(trial, RELISTED)
     [id] = re.findall(rf"(?m)^ *(\d+) +{RELISTED} ", trial.admin("show", "instruments"))
     trial.admin("define", "instrument", "--id", id, "--rename", "--symbol", f"{RELISTED}.OLD")
-    fix_trial.roll(trial)
+    trial.roll()
     trial.define(RELISTED, NEW_DECIMALS)
     trial.trade(RELISTED)
     halt(trial, RELISTED)
@@ -341,7 +257,7 @@ def lose_state(trial):
 
 def restart_api(trial):
     orders = list(trial.clients["api"].latest)
-    trial.kill("api")
+    trial.crash("api")
     trial.spawn("api")
     repeat(trial, orders)
     trial.list_history()
@@ -371,10 +287,9 @@ def damage_history(trial, damage, state):
             if is_rebuilt():
                 return
         if trial.random.random() < 0.5:
-            trial.kill("api")
+            trial.crash("api")
         else:
-            trial.processes["api"].terminate()
-            assert trial.processes["api"].wait(fix_trial.WAIT_SECONDS_MAX) == 0, f"the API has failed; see {trial.directory}/api.log"
+            trial.stop_cleanly("api")
         if state == "stopped":
             damage_file(file, damage, trial.random)
         # The next process would not count a rebuild that this one began as it ended.
@@ -409,7 +324,12 @@ def repeat(trial, orders):
     """The API's client sends accepted orders again. The checker verifies that none is executed twice."""
     queue = trial.clients["api"].queue
     queue.extend(orders)
-    trial.wait("the repeated orders", lambda: trial.running("api") and orders[-1] not in list(queue))
+    trial.wait("the repeated orders", lambda: trial.check_runs("api") or orders[-1] not in list(queue))
+
+
+def kill_leader(trial):
+    with trial.leader_killed():
+        trial.trade()
 
 
 def promote(trial):
@@ -424,8 +344,8 @@ def promote(trial):
     fills = count(trial.journal.reports[:])["fix", "fill"]
     trial.wait("fills that will be lost", lambda: time.sleep(0.1) or count(trial.journal.reports[:])["fix", "fill"] > fills + 3)
     orders += list(api.latest)
-    trial.kill("gateway")
-    trial.kill("api")
+    trial.crash("gateway")
+    trial.crash("api")
     trial.destroy_translator()
     trial.old_site = trial.export()
     for number in VOTERS:
@@ -433,9 +353,9 @@ def promote(trial):
     trial.clients["rust"].is_promoted = True
     api.is_at_old_site, api.follows = False, None
     # The promotion is refused until the standby's link to the leader has timed out.
-    words = [trial.binary, "cluster", "promote", "--force", "--yes", "--fenced-by", "killed", "--accept-loss", "unknown",
-             "--config", cluster.nodes[STANDBY].config]
-    trial.wait("the promotion", lambda: time.sleep(1) or subprocess.run(words, capture_output=True).returncode == 0)
+    config = cluster.nodes[STANDBY].config
+    words = ["cluster", "promote", "--force", "--yes", "--fenced-by", "killed", "--accept-loss", "unknown"]
+    trial.wait("the promotion", lambda: time.sleep(1) or trial.attempt(trial.binary, *words, "--config", config).returncode == 0)
     for service in ["gateway", "fix", "api"]:
         trial.spawn(service)
     trial.admin("enable", "--venue")
@@ -448,7 +368,7 @@ def applied_index(cluster, number):
     return next(member["digest"]["index"] for member in view["members"] if member["node"] == number)
 
 
-KILL_LEADER, PROMOTE = (fix_trial.kill_leader,), (promote,)
+KILL_LEADER, PROMOTE = (kill_leader,), (promote,)
 FAULTS = [
     *((fault, client) for fault in (restart, displace) for client in CLIENTS),
     *((take_number, client) for client in OUCH_CLIENTS),
@@ -466,7 +386,8 @@ def run(arguments):
     first, second = sorted([faults.index(KILL_LEADER), faults.index(PROMOTE)])
     faults[first], faults[second] = KILL_LEADER, PROMOTE
     try:
-        trial.start()
+        trial.start_nodes()
+        trial.start_clients()
         for fault, *clients in faults:
             print(f"{time.monotonic() - began:3.0f} s:", fault.__name__, *clients, flush=True)
             fault(trial, *clients)
@@ -486,4 +407,4 @@ def run(arguments):
 
 
 if __name__ == "__main__":
-    sys.exit(fix_trial.main(run, __doc__, "--dev"))
+    sys.exit(main(run, __doc__, "--dev"))

@@ -16,12 +16,12 @@ import time
 from contextlib import ExitStack, closing, contextmanager
 from statistics import mean, median
 
-import fix_trial
 import upgrade_trial
 from checker import check
 from nodes import DROP_COPY_PORT, WAIT_SECONDS_MAX, Node
+from sites import GATEWAY, main
 from upgrade.clients import OuchClient
-from upgrade.site import GATEWAY, NEW, NODES, PREVIOUS, STANDBY, VOTERS, guide
+from upgrade.site import NEW, NODES, PREVIOUS, STANDBY, VOTERS, guide
 
 ROUND_TRIP_SECONDS, SLOW_ROUND_TRIP_SECONDS = 0.15, 0.6
 #: The users of the gateway's client and of the direct one.
@@ -89,7 +89,7 @@ def report(text):
 
 
 def join_the_standby(trial):
-    trial.start()
+    trial.start_nodes_and_gateway()
     feed = ["--set", f"feed.listen=10.87.2.{STANDBY}:9100", "--set", f"feed.drop_copy_listen=10.87.2.{STANDBY}:{DROP_COPY_PORT}"]
     trial.cluster.add_standby(VOTERS[0], STANDBY, *feed, files=["venue.toml"])
     trial.check_voters(VOTERS)
@@ -319,4 +319,4 @@ def run(arguments):
 
 
 if __name__ == "__main__":
-    sys.exit(fix_trial.main(run, __doc__, "--earlier", "--earlier-python"))
+    sys.exit(main(run, __doc__, "--earlier", "--earlier-python"))

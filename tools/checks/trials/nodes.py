@@ -170,10 +170,6 @@ class Cluster:
         """Returns the output of a command that must succeed."""
         return self.launcher.run(*self._command(self.nodes[number], *words))
 
-    def attempt(self, number, *words):
-        """Returns the result of a command that may fail."""
-        return self.launcher.attempt(*self._command(self.nodes[number], *words))
-
     def start(self, number):
         node = self.nodes[number]
         serve = self._command(node, "serve", "--end-with-parent")
@@ -216,9 +212,10 @@ class Cluster:
 
     def view(self, number):
         """The output of `cluster status`, or None."""
-        if not self.nodes[number].runs:
+        node = self.nodes[number]
+        if not node.runs:
             return None
-        done = self.attempt(number, "cluster", "status", "--json", "--timeout", "2s")
+        done = self.launcher.attempt(*self._command(node, "cluster", "status", "--json", "--timeout", "2s"))
         return json.loads(done.stdout) if done.returncode == 0 else None
 
     def leader(self):

@@ -9,7 +9,6 @@ the customer for whom the order was sent. Times and sizes are printed, and not a
 import asyncio
 import json
 import re
-import shutil
 import statistics
 import string
 import sys
@@ -18,11 +17,10 @@ from collections import Counter
 from itertools import product
 from pathlib import Path
 
-import fix_trial
 from checker import check
 from ledger import Request, check_funds, units
-from nodes import PresetCluster
 from scale_traders import NODES, PRICE_UNITS, REPOSITORY, Customer, DropCopyReader, FixBroker, OuchBroker, Pair
+from sites import FIX_PORT, Site, main
 
 # scale_traders has added the package to the path.
 from lockstep_client import Scale, TransferRequest, Wallet
@@ -70,24 +68,21 @@ def table(name, **keys):
     return f"[[{name}]]\n" + "".join(f"{key} = {json.dumps(value)}\n" for key, value in keys.items())
 
 
-class Trial(fix_trial.Trial):
+class Trial(Site):
     def __init__(self, arguments):
-        super().__init__(arguments.binary, arguments.directory, arguments.seed)
+        super().__init__(arguments.binary, arguments.directory, NODES)
         self.pairs = make_pairs(arguments.assets, arguments.pairs)
         customers = make_customers(self.pairs, arguments.customers)
         # The early ones trade while the others sign up.
         early = max(len(customers) // 100, 4 * (arguments.brokers + 1))
         self.early, self.late = customers[:early], customers[early:]
         self.ouch_brokers = [OuchBroker(f"BACK{number}", arguments.seed) for number in range(arguments.brokers)]
-        self.fix_broker = FixBroker("FIX", ("127.0.0.1", fix_trial.FIX_PORT), arguments.seed)
+        self.fix_broker = FixBroker("FIX", ("127.0.0.1", FIX_PORT), arguments.seed)
         self.brokers = [*self.ouch_brokers, self.fix_broker]
         self.flows = [broker.flow for broker in self.brokers]
         self.drop_copy = DropCopyReader()
         self.traders = [*self.brokers, self.drop_copy]
         self.transfers = []
-
-    def create_cluster(self, seed):
-        return PresetCluster(self.binary, self.directory, self.network, NODES, [])
 
     def admin(self, *words):
         return self.lockstep("admin", "--socket", self.cluster.socket(1), "--yes", "--timeout", "100s", *words)
@@ -157,12 +152,12 @@ def set_up(trial):
     trial.import_customers(trial.early)
     trial.fund(trial.early)
     # The gateway and the translator run beside the clients, not on the host of node 1.
-    shutil.copy(trial.directory / "gateway-1/gateway.key", trial.directory)
     for service in "gateway", "fix":
         text = (trial.directory / f"gateway-1/{service}.toml").read_text()
         (trial.directory / f"{service}.toml").write_text(re.sub(r"10\.87\.2\.1:(9002|9878)", r"127.0.0.1:\1", text))
         trial.spawn(service)
-    trial.start_clients()
+    for trader in trial.traders:
+        trader.start()
     assets = {asset for pair in trial.pairs for asset in (pair.base, pair.quote)}
     return f"{len(assets)} assets and {len(trial.pairs)} pairs beside the preset's"
 
@@ -201,11 +196,7 @@ def kill_leader(trial):
 
 
 def roll(trial):
-    before = json.loads(trial.at_leader("admin", "--json", "show", "day"))["date"]
-    fix_trial.roll(trial)
-    after = json.loads(trial.at_leader("admin", "--json", "show", "day"))["date"]
-    check(after > before, f"the day is still {after}")
-    return f"from {before} to {after}"
+    return f"to {trial.roll():%Y%m%d}"
 
 
 def restart(trial):
@@ -221,7 +212,7 @@ def restart(trial):
         check("from the snapshot" in trial.cluster.log(number), f"node {number} has loaded no snapshot")
         trial.trade()
     logons = trial.fix_broker.logons
-    fix_trial.restart(trial)
+    trial.restart("fix")
     trial.wait("the FIX logon", lambda: trial.fix_broker.logons > logons)
     return f"a snapshot has {size / 2**20:.1f} MiB; {memory}; the slowest start took {max(seconds):.1f} s"
 
@@ -273,4 +264,4 @@ def run(arguments):
 
 
 if __name__ == "__main__":
-    sys.exit(fix_trial.main(run, __doc__, assets=600, pairs=1500, customers=60_000, brokers=8))
+    sys.exit(main(run, __doc__, assets=600, pairs=1500, customers=60_000, brokers=8))

@@ -9,17 +9,16 @@ At the end, the orders, fills and transfers must be those of every node's export
 """
 
 import json
-import shutil
 import sys
 import time
 from contextlib import closing
 
-import fix_trial
 from checker import check
 from nodes import DROP_COPY_USER
+from sites import GATEWAY, main
 from upgrade.checker import check_fills, check_orders
 from upgrade.clients import PARKED_PRICE, SYMBOL, CcxtClient, FixClient, OuchClient
-from upgrade.site import DOCS, GATEWAY, NEW, NODES, PREVIOUS, Site, guide
+from upgrade.site import DOCS, NEW, NODES, PREVIOUS, UpgradeSite, guide
 from upgrade.treasury import Treasury
 
 RULE = "version 2\nstate bought: number = 0 per firm\non trade bought = if is_buy then bought + quantity else bought\n"
@@ -30,7 +29,7 @@ FILLS_MIN = 3
 BACK_OUT_SECONDS_MAX = 60
 
 
-class Trial(Site):
+class Trial(UpgradeSite):
     def __init__(self, arguments, **options):
         super().__init__(arguments.earlier, arguments.binary, arguments.directory, **options)
         self.seed, self.earlier_package = arguments.seed, arguments.earlier_python.absolute()
@@ -97,9 +96,8 @@ class Trial(Site):
         for client in clients:
             client.parked.clear()
             client.audit(self)
+        self.raise_failures()
         for trader in self.traders:
-            if trader.failure:
-                raise trader.failure
             trader.stopping.set()
         self.cluster.await_converged()
         for number in self.cluster.nodes:
@@ -116,7 +114,7 @@ class Trial(Site):
 
 
 def open_the_venue(trial):
-    trial.start()
+    trial.start_nodes_and_gateway()
     trial.start_translators()
     trial.treasury.run_wallet(trial.earlier_package)
     trial.treasury.fund(1, 2)
@@ -131,7 +129,7 @@ def open_the_venue(trial):
     for user, firm in [("BOT1", "ALFA"), ("BOT2", "BETA")]:
         trial.add(CcxtClient(trial.issue_key(user, "--firm", firm), firm, seed))
     trial.wait("parked orders", lambda: all(len(client.parked) >= 4 for client in trial.of_kind(FixClient, CcxtClient)))
-    fix_trial.roll(trial)
+    trial.roll()
 
 
 def add_a_broker(trial):
@@ -164,7 +162,7 @@ def roll_back(trial):
     del OuchClient.response_seconds_max
     # The next upgrade begins on the day of the back-out, or on a later one.
     if trial.seed % 2:
-        fix_trial.roll(trial)
+        trial.roll()
 
 
 def upgrade_the_wallet(trial):
@@ -209,7 +207,8 @@ def deploy_a_rule_and_fail_over(trial):
         trial.at_leader("feature", "activate", f"{name}=on", "--yes")
     (trial.directory / "bought.rule").write_text(RULE)
     trial.at_leader("rule", "deploy", "bought.rule", "--yes")
-    fix_trial.kill_leader(trial)
+    with trial.leader_killed():
+        trial.trade()
     trial.wait("the killed node", lambda: all(trial.cluster.view(number) for number in trial.cluster.nodes))
 
 
@@ -244,7 +243,7 @@ def lose_the_translators_state(trial):
     trial.wait("the last responses", lambda: not any(client.unanswered for client in clients))
     trial.kill_translator()
     before = {client: dict(client.deliveries) for client in clients}
-    shutil.rmtree(trial.directory / "fix.state.d")
+    trial.delete_translator_state()
     trial.spawn("fix")
     for client, deliveries in before.items():
         trial.await_logon(client.user)
@@ -284,4 +283,4 @@ def run(arguments):
 
 
 if __name__ == "__main__":
-    sys.exit(fix_trial.main(run, __doc__, "--earlier", "--earlier-python"))
+    sys.exit(main(run, __doc__, "--earlier", "--earlier-python"))

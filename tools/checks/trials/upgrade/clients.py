@@ -14,8 +14,8 @@ import ccxt
 
 from checker import check, ouch50
 from fix_traders import FixTrader
-from fix_trial import FIX_PORT, WAIT_SECONDS_MAX
 from launcher import PASSWORD
+from sites import FIX_PORT, WAIT_SECONDS_MAX
 from traders import Trader
 from upgrade.checker import Facts, Fill
 

@@ -10,17 +10,16 @@ import subprocess
 from contextlib import suppress
 from pathlib import Path
 
-import fix_trial
-from network import Network
-from nodes import PORT, PresetCluster
+from launcher import edit
+from nodes import PORT
+from sites import GATEWAY, Site
 
 DOCS = Path(__file__).absolute().parents[4] / "docs"
 # A node trusts a binary only if no other user can replace it, which need not hold for the build's directory.
 RELEASES = Path("/dev/shm/releases")
-PREVIOUS, NEW = RELEASES / "previous", RELEASES / "new"
+PREVIOUS, NEW, SELECTED = RELEASES / "previous", RELEASES / "new", RELEASES / "lockstep"
 VOTERS, STANDBY = [1, 2, 3], 4
 NODES = [(f"10.87.2.{number}", PORT) for number in [*VOTERS, STANDBY]]
-GATEWAY = ("127.0.0.1", 9002)
 COMMAND_SECONDS_MAX = 600
 
 
@@ -31,37 +30,27 @@ def guide(page, word):
     return re.sub(f"(?m)^{indent}", "", block).replace("/opt/lockstep", str(RELEASES))
 
 
-def edit(path, pattern, replacement):
-    text, count = re.subn(f"(?m){pattern}", replacement, path.read_text(), count=1)
-    assert count, f"{path} lacks {pattern}"
-    path.write_text(text)
-
-
-class Site(fix_trial.Trial):
+class UpgradeSite(Site):
     def __init__(self, previous, new, directory, standbys=(STANDBY,)):
         RELEASES.mkdir(0o755)
         shutil.copy(previous, PREVIOUS)
         shutil.copy(new, NEW)
-        self.binary, self.directory = RELEASES / "lockstep", directory
         self.select(PREVIOUS)
-        self.network = Network([*VOTERS, *standbys])
-        self.cluster = PresetCluster(self.binary, directory, self.network, VOTERS, standbys)
-        self.traders, self.processes = [], {}
+        super().__init__(SELECTED, directory, VOTERS, standbys)
 
     def select(self, binary):
         """Points the services and the operator's `lockstep` at a binary."""
-        self.binary.unlink(missing_ok=True)
-        self.binary.symlink_to(binary)
+        SELECTED.unlink(missing_ok=True)
+        SELECTED.symlink_to(binary)
 
     def release(self):
         """The selected binary's version, without `-dev`."""
         return self.lockstep("--version").split()[1].removesuffix("-dev")
 
-    def start(self):
-        # `init` has written the services' files for a single node on this host, and the cluster's key into gateway-1.
-        shutil.copy(self.directory / "gateway-1/gateway.key", self.directory)
+    def start_nodes_and_gateway(self):
+        self.configure_gateway([f"{host}:{port}" for host, port in NODES])
         # A slow host must not disconnect a client.
-        edit(self.directory / "gateway.toml", "^nodes = .*", f'nodes = {[f"{host}:{port}" for host, port in NODES]}\ngrace = "2m"')
+        edit(self.directory / "gateway.toml", "^nodes = ", 'grace = "2m"\nnodes = ')
         for number, node in self.cluster.nodes.items():
             # One host has the state machines of all nodes and shadows.
             edit(node.config, "^open_orders_max = 1_?048_?576", "open_orders_max = 65536")
@@ -74,15 +63,7 @@ class Site(fix_trial.Trial):
     def start_translators(self):
         edit(self.directory / "fix.toml", r"\A", 'gateway_timeout = "2m"\nstall_timeout = "2m"\n')
         self.spawn("fix")
-        upstream = ",".join(f"{host}:9100" for host, _ in NODES)
-        self.spawn("feed", "--state-file", "feed.state", "--trading-api", "trading.toml", "--upstream", upstream)
-
-    def admin(self, *words):
-        return self.at_leader("admin", "--yes", "--timeout", "60s", *words)
-
-    def define_session(self, user, firm, *options):
-        self.admin("define", "session", "--user", user, "--firm", firm, "--cancel-on-disconnect=false",
-                   "--password-argon2id", self.cluster.password_hash, *options)
+        self.spawn("api")
 
     def shell(self, scripts):
         """Runs the scripts at once, each in its directory. All must succeed."""

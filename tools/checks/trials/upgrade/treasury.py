@@ -3,7 +3,6 @@
 import os
 import random
 import sqlite3
-import subprocess
 import sys
 import threading
 from collections import Counter
@@ -40,12 +39,10 @@ class Treasury(threading.Thread):
         words = [*site.network.inside(STANDBY), sys.executable, "-B", package / "examples/wallet.py",
                  site.cluster.socket(STANDBY), nodes, DROP_COPY_USER]
         environment = os.environ | {"LOCKSTEP_PASSWORD": PASSWORD, "PYTHONPATH": str(package / "src")}
-        with self.lock, open(site.directory / "wallet.log", "a") as log:
+        with self.lock:
             self.package = package
-            if wallet := site.processes.get("wallet"):
-                wallet.kill()
-                wallet.wait()
-            site.processes["wallet"] = subprocess.Popen(words, cwd=site.directory, env=environment, stderr=log)
+            site.kill("wallet")
+            site.start("wallet", *words, env=environment)
         site.wait("the wallet's tables", lambda: DATABASE.with_suffix(".db-wal").exists()
                   and self.sql("SELECT 1 FROM sqlite_schema WHERE name = 'cursor'"))
         # A second payout would only overwrite the file of the first, so the decisions to pay are recorded.
@@ -73,9 +70,9 @@ class Treasury(threading.Thread):
     def supervise(self):
         """The guide requires a supervisor, because a wallet exits after 30 s without a node. Any other exit is a failure."""
         with self.lock:
-            if self.site.processes["wallet"].poll() is None:
+            if self.site.runs("wallet"):
                 return
-            error = (self.site.directory / "wallet.log").read_text().strip().rpartition("\n")[2]
+            error = self.site.log("wallet").strip().rpartition("\n")[2]
             check(error.startswith("lockstep_client.soup.Unavailable"), f"the wallet has exited: {error}")
             self.restarts += 1
             self.run_wallet(self.package)

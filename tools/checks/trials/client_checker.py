@@ -135,9 +135,9 @@ class Export:
             self.fills[fill.user, fill.match].append(fill)
 
     @classmethod
-    def read(cls, directory):
+    def read(cls, directory, ignored_users):
         with open(directory / "orders.csv") as orders, open(directory / "executions.csv") as executions:
-            return cls(csv.DictReader(orders), csv.DictReader(executions))
+            return cls(*([row for row in csv.DictReader(file) if row["user"] not in ignored_users] for file in (orders, executions)))
 
     def all_fills(self):
         return {fill for fills in self.fills.values() for fill in fills}

@@ -1,16 +1,23 @@
-"""Five users trade with each other, each through another client, during faults in random order.
+"""Clients of every kind trade at one site, during faults in random order.
 
 Usage: client_trial.py BINARY DIRECTORY --dev LOCKSTEP_DEV_BINARY [--seed N]
-It needs root, like trial.py. The clients are Rust, Python, `lockstep order`, FIX and the trading API. What each has reported to
-its user must equal the export, unless it has reported that it does not know (client_checker.py).
+It needs root, like trial.py. It has two stages:
+
+1. Three FIX clients trade without pause (`FixStage`). By the seed, the venue lacks some or all corrections.
+2. The corrections are activated. Five users trade, each through another client: Rust, Python, `lockstep order`, FIX and the
+   trading API. What each has reported to its user must equal the export, unless it has reported that it does not know
+   (client_checker.py).
 """
 
+import csv
 import hmac
 import json
 import random
 import re
 import sys
 import time
+import tomllib
+from collections import Counter
 from contextlib import suppress
 from decimal import Decimal
 
@@ -18,6 +25,7 @@ from client_checker import CLIENTS, Export, Journal, Terms, check, check_counts,
 from client_drivers import BARRIER, CORRECTED, DECIMALS, MAIN, RELISTED, SYMBOLS, CommandDriver, PythonDriver, RustDriver
 from client_relay import Relay
 from client_translated import ApiDriver, FixDriver
+from fix_traders import FixTrader
 from launcher import PASSWORD, edit
 from nodes import PORT
 from sites import FIX_PORT, Site, main
@@ -27,6 +35,13 @@ STANDBY = 4
 NODES = [f"10.87.2.{number}:{PORT}" for number in [*VOTERS, STANDBY]]
 #: Each user has a firm of its own, because the orders of one firm do not trade with each other.
 FIRMS = {"RUST": "ALFA", "PYTHON": "BETA", "CMD": "CAAA", "FIX": "CAAB", "API": "CAAC"}
+#: The users of the first stage with their firms, and the only symbol that they trade.
+FIX_USERS, FIX_SYMBOL = {"ALICE": "BETA", "BOB": "ALFA", "CAROL": "BETA"}, "AAAA"
+FIX_FILLS_MIN = 100
+#: The seed modulo 3 chooses those of the first stage.
+FIRST_CORRECTIONS = [["corrections_0_3", "corrections_0_4"], [], ["corrections_0_3"]]
+#: The tables of the preset that need corrections.
+LATER_TABLES = re.compile(r"^(?:\[precision]|\[firm_defaults]|\[\[instrument]])\n(?:(?!\[).*\n)*", re.MULTILINE)
 OUCH_CLIENTS = ["rust", "python", "command"]
 NEW_DECIMALS = (4, 2)
 HISTORY = "feed.state.history"
@@ -43,20 +58,42 @@ class Trial(Site):
         super().__init__(binary, directory, VOTERS, [STANDBY], firms=len(FIRMS))
         self.seed, self.dev = seed, dev
         self.random = random.Random(seed)
+        self.began = time.monotonic()
+        self.preset = (directory / "template.toml").read_text()
+        self.first_corrections = FIRST_CORRECTIONS[seed % 3]
         self.journal = Journal()
         self.relays = {client: Relay() for client in OUCH_CLIENTS}
         self.decimals = {}
         self.old_site = Export()
         self.exports = 0
 
+    def announce(self, *words):
+        print(f"{time.monotonic() - self.began:3.0f} s:", *words, flush=True)
+
     def start_nodes(self):
+        """The venue begins with the first corrections and the first stage's definition."""
         self.configure_gateway(NODES)
         # The API's client reads its whole history at each poll.
         edit(self.directory / "trading.toml", r"\A", "requests_per_second_max = 10000\n")
+        definition = f'[[instrument]]\nid = 4\nsymbol = "{FIX_SYMBOL}"\n'
+        for id, (user, firm) in enumerate(FIX_USERS.items(), 3):
+            definition += f'[[session]]\nid = {id}\nuser = "{user}"\nfirm = "{firm}"\npassword_argon2id = "{self.cluster.password_hash}"\n'
         for number, node in self.cluster.nodes.items():
+            node.config.write_text(LATER_TABLES.sub("", node.config.read_text()) + definition)
+            edit(node.config, "^features = .*", f"features = {self.first_corrections}")
             # `lockstep order` logs in for each order.
             edit(node.config, r"\Z", "\n[logins]\nuser_logins_max = 0\n")
             self.cluster.start(number)
+
+    def complete_the_preset(self):
+        """Gives the venue the features and the definition with which a new one begins."""
+        active = self.active_features()
+        # The preset does not list the features that its instruments require.
+        for name in [*tomllib.loads(self.preset)["seed"]["features"], "funds", "instrument_limits"]:
+            if name not in active:
+                self.at_leader("feature", "activate", f"{name}=on", "--yes")
+        (self.directory / "later.toml").write_text("".join(LATER_TABLES.findall(self.preset)))
+        self.admin("apply", "later.toml")
 
     def start_clients(self):
         for symbol in SYMBOLS:
@@ -141,7 +178,7 @@ class Trial(Site):
             self.exports += 1
             name = f"export-{self.exports}"
             self.at_leader("journal", "export", "--format=csv", "--table=orders", "--table=executions", "--out", name)
-            exports.append(Export.read(self.directory / name))
+            exports.append(Export.read(self.directory / name, ignored_users=FIX_USERS))
             return last in exports[-1].orders
 
         self.wait("a complete export", is_complete)
@@ -172,6 +209,142 @@ class Trial(Site):
         assert any(fill.user == "FIX" for fill in lost), "the promotion has lost no fill of the FIX client"
         assert any(fill.user == "FIX" for fill in self.old_site.all_fills() - lost), "no fill of the FIX client has survived"
         return check(self.journal, export, self.old_site)
+
+
+class FixStage:
+    """Every fill of the export must reach its client, under the client's ClOrdID, and a repeat must be marked.
+
+    An upgrade, a day roll and a failover must disconnect nobody. Only the loss of the translator's state may cost a reset.
+    """
+
+    def __init__(self, trial):
+        self.trial = trial
+        self.traders = [FixTrader(user, PASSWORD, ("127.0.0.1", FIX_PORT), FIX_SYMBOL, trial.seed) for user in FIX_USERS]
+        self.states_lost = 0
+
+    def run(self):
+        """Returns the counts. Afterwards the services are stopped, and have their earlier configurations."""
+        trial = self.trial
+        gateway, translator = trial.directory / "gateway.toml", trial.directory / "fix.toml"
+        configurations = {path: path.read_text() for path in (gateway, translator)}
+        # No timeout is short enough for a slow host to reach it.
+        edit(gateway, r"^\[gateway]$", '[gateway]\nstale_after = "1m"\ngrace = "2m"')
+        edit(translator, r"\A", 'gateway_timeout = "2m"\nstall_timeout = "2m"\nstale_after = "10m"\n')
+        trial.cluster.leader()
+        trial.spawn("gateway")
+        trial.spawn("fix")
+        trial.traders = self.traders
+        for trader in self.traders:
+            trader.start()
+        self.trade()
+        corrections = sorted(name for name in trial.active_features() if name.startswith("corrections_"))
+        assert corrections == trial.first_corrections, f"the venue has begun with {corrections}"
+
+        invisible = [self.upgrade] * 5 + [trial.roll] * 2 + [self.kill_leader]
+        disconnecting = [self.crash] * 4 + [self.crash_over_a_roll, self.lose_state, self.restart]
+        faults = invisible + disconnecting + [self.reconnect] * 4
+        for fault in trial.random.sample(faults, len(faults)):
+            trial.announce("three FIX clients:", fault.__name__)
+            before = self.logons()
+            fault()
+            if fault in disconnecting:
+                trial.wait("the logons", lambda: all(now > then for now, then in zip(self.logons(), before)))
+            self.trade()
+            if fault in invisible:
+                assert self.logons() == before, f"{fault.__name__} has disconnected a client"
+        counts = self.finish()
+
+        for trader in self.traders:
+            trader.stopping.set()
+        trial.stop_cleanly("fix")
+        trial.crash("gateway")
+        for path, text in configurations.items():
+            path.write_text(text)
+        return counts
+
+    def logons(self):
+        return [trader.logons for trader in self.traders]
+
+    def trade(self):
+        goals = [trader.responses + self.trial.random.randint(10, 30) for trader in self.traders]
+        self.trial.wait("responses", lambda: all(trader.responses >= goal for trader, goal in zip(self.traders, goals)))
+
+    def crash(self):
+        self.trial.kill_translator()
+        self.trial.spawn("fix")
+
+    def crash_over_a_roll(self):
+        self.trial.kill_translator()
+        self.trial.roll()
+        self.trial.spawn("fix")
+
+    def lose_state(self):
+        self.trial.kill_translator()
+        self.trial.delete_translator_state()
+        self.states_lost += 1
+        self.trial.spawn("fix")
+
+    def restart(self):
+        self.trial.restart("fix")
+
+    def reconnect(self):
+        """One client loses its connection. After an upgrade it thereby moves to the new process."""
+        trader = self.trial.random.choice(self.traders)
+        logons = trader.logons
+        trader.reconnecting.set()
+        self.trial.wait("its logon", lambda: trader.logons > logons)
+
+    def upgrade(self):
+        before = {process["pid"] for process in self.trial.translators()}
+        self.trial.lockstep("fix", "upgrade")
+        after = self.trial.translators()
+        assert {process["state"] for process in after} == {"draining", "serving"}, f"the translators are {after}"
+        assert all(it["pid"] not in before for it in after if it["state"] == "serving"), f"an old process serves: {after}"
+
+    def kill_leader(self):
+        with self.trial.leader_killed():
+            self.trade()
+
+    def exported(self):
+        """The fills of the export, counted by user, match number, side, quantity and price."""
+        self.trial.at_leader("journal", "export", "--format=csv", "--table=executions", "--out", "export-fix")
+        with open(self.trial.directory / "export-fix/executions.csv") as file:
+            return Counter((row["user"], row["match_number"], {"B": "1", "S": "2"}[row["side"]], Decimal(row["quantity"]),
+                            Decimal(row["price"])) for row in csv.DictReader(file))
+
+    def delivered(self):
+        """As `exported`, for the first report with each ExecID. Also returns the number of repeats."""
+        first, repeats = {}, 0
+        for trader in self.traders:
+            for fill in list(trader.fills):
+                # Without that feature, a translator without state knows only the venue's short form of the ClOrdID.
+                may_be_short = fill["resets"] and "corrections_0_4" not in self.trial.first_corrections
+                assert fill[11] in trader.sent or may_be_short and fill[11].startswith("#"), f"an unknown ClOrdID: {fill}"
+                key = (trader.user, fill[527], fill[54], Decimal(fill[32]), Decimal(fill[31]))
+                if (trader.user, fill[17]) in first:
+                    assert "Y" in (fill.get(43), fill.get(97)), f"a repeat is not marked: {fill}"
+                    repeats += 1
+                assert first.setdefault((trader.user, fill[17]), key) == key, f"two fills have one ExecID: {fill}"
+        return Counter(first.values()), repeats
+
+    def finish(self):
+        trial = self.trial
+        for trader in self.traders:
+            trader.is_trading = False
+        trial.wait("the last responses", lambda: not any(trader.unanswered for trader in self.traders))
+        trial.cluster.await_converged()
+        exported = self.exported()
+        with suppress(AssertionError):
+            trial.wait("the last fills", lambda: not exported - self.delivered()[0])
+        delivered, repeats = self.delivered()
+        assert not exported - delivered, f"fills were not delivered: {exported - delivered}"
+        assert not delivered - exported, f"fills are not in the export: {delivered - exported}"
+        assert exported.total() >= FIX_FILLS_MIN, f"too few fills for a meaningful check: {exported.total()}"
+        assert repeats, "the translator has repeated no fill, although it has lost its state"
+        trial.raise_failures()
+        for trader in self.traders:
+            assert trader.resets == self.states_lost, f"{trader.user} has reset {trader.resets} times, not {self.states_lost}"
+        return f"{exported.total()} fills, {repeats} marked repeats, {sum(self.logons())} logons"
 
 
 def restart(trial, client):
@@ -379,7 +552,6 @@ FAULTS = [
 
 
 def run(arguments):
-    began = time.monotonic()
     trial = Trial(arguments.binary, arguments.directory, arguments.seed, arguments.dev.absolute())
     faults = trial.random.sample(FAULTS, len(FAULTS))
     # After the promotion there is only one node, and so no failover.
@@ -387,9 +559,11 @@ def run(arguments):
     faults[first], faults[second] = KILL_LEADER, PROMOTE
     try:
         trial.start_nodes()
+        print("three FIX clients:", FixStage(trial).run())
+        trial.complete_the_preset()
         trial.start_clients()
         for fault, *clients in faults:
-            print(f"{time.monotonic() - began:3.0f} s:", fault.__name__, *clients, flush=True)
+            trial.announce(fault.__name__, *clients)
             fault(trial, *clients)
             trial.trade()
         violations = trial.finish()
@@ -397,10 +571,10 @@ def run(arguments):
         for client in CLIENTS:
             print(f"{client}:", ", ".join(f"{number} {kind}" for (name, kind), number in counts if name == client))
         assert not violations, f"{len(violations)} violations:\n{summarize(violations)}"
-        print(f"PASS five_clients, 4 nodes, {time.monotonic() - began:.0f} s: {len(trial.journal.requests)} requests, "
+        print(f"PASS all_clients, 4 nodes, {time.monotonic() - trial.began:.0f} s: {len(trial.journal.requests)} requests, "
               f"{len(trial.journal.listings)} complete listings")
     except Exception as failure:
-        print(f"FAIL five_clients, seed {arguments.seed}: {type(failure).__name__} {failure}", flush=True)
+        print(f"FAIL all_clients, seed {arguments.seed}: {type(failure).__name__} {failure}", flush=True)
         raise
     finally:
         trial.close()

@@ -62,6 +62,12 @@ class Site(Launcher):
         self.admin("define", "session", "--user", user, "--firm", firm, "--cancel-on-disconnect=false",
                    "--password-argon2id", self.cluster.password_hash, *options)
 
+    def features(self):
+        return {it["name"]: it["value"] for it in json.loads(self.at_leader("feature", "list", "--json"))}
+
+    def active_features(self):
+        return {name for name, value in self.features().items() if value == "on"}
+
     def raise_failures(self):
         for trader in self.traders:
             if trader.failure:

@@ -120,12 +120,6 @@ class UpgradeSite(Site):
         view = self.cluster.view(self.cluster.leader()) or {}
         return [it.get("release") for it in view.get("gateway_releases", [])]
 
-    def features(self):
-        return {it["name"]: it["value"] for it in json.loads(self.at_leader("feature", "list", "--json"))}
-
-    def active_features(self):
-        return {name for name, value in self.features().items() if value == "on"}
-
     def rows(self, number, table):
         """A table of the export of a stopped node."""
         with open(self.cluster.export(number, table)) as file:

@@ -55,7 +55,7 @@ const FOREGROUND: &[Step] = &[
         about: "metrics, alert rules and dashboard, with promtool and Prometheus",
         run: monitoring,
     },
-    Step { name: "trials", about: "the checkers of the cluster trials, and six trials", run: trials },
+    Step { name: "trials", about: "the checkers of the cluster trials, and five trials", run: trials },
 ];
 
 /// These steps only compute. They run at a low priority beside [`FOREGROUND`]. Clippy is the last, because it locks
@@ -222,13 +222,12 @@ fn trials(sh: &Shell) -> Result<()> {
     cmd!(sh, "python3 tools/checks/trials/checker_test.py").run()?;
     cmd!(sh, "python3 tools/checks/trials/ledger_test.py").run()?;
     cmd!(sh, "python3 tools/checks/trials/client_checker_test.py").run()?;
-    ["stop_and_start", "changing_variables", "wallet", "wallet_on_disk", FIX_TRIAL, CLIENT_TRIAL]
+    ["stop_and_start", "changing_variables", "wallet", "wallet_on_disk", CLIENT_TRIAL]
         .into_iter()
         .try_for_each(|name| run_trial(sh, name, 0))
 }
 
-/// The trials that have scripts of their own.
-pub const FIX_TRIAL: &str = "fix_clients";
+/// The trial that has a script of its own.
 pub const CLIENT_TRIAL: &str = "all_clients";
 
 /// The script empties its directory, so each trial has its own: the files of a failed one remain.
@@ -236,9 +235,7 @@ pub fn run_trial(sh: &Shell, name: &str, seed: u64) -> Result<()> {
     let seed = seed.to_string();
     let lockstep = release_binary(sh)?;
     let output = target_dir(sh).join("trials").join(name);
-    let command = if name == FIX_TRIAL {
-        cmd!(sh, "timeout 1800 python3 tools/checks/trials/fix_trial.py {lockstep} {output} --seed {seed}")
-    } else if name == CLIENT_TRIAL {
+    let command = if name == CLIENT_TRIAL {
         let dev = dev_binary(sh)?;
         cmd!(
             sh,

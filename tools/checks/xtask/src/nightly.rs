@@ -4,7 +4,7 @@
 
 use crate::budget::Budget;
 use crate::cargo::{dev_binary, release_binary, target_dir};
-use crate::ci::{CLIENT_TRIAL, FIX_TRIAL, run_trial};
+use crate::ci::{CLIENT_TRIAL, run_trial};
 use crate::fuzz::Fuzzer;
 use crate::interop::{interop_python, run_interop};
 use crate::last_runs::{Covered, PAGE, passed_at};
@@ -321,8 +321,7 @@ fn trials(sh: &Shell, budget: &mut Budget, prefix: &str) -> Result<()> {
     let names = cmd!(sh, "python3 -B -c 'import trial; print(*trial.TRIALS)'")
         .env("PYTHONPATH", "tools/checks/trials")
         .read()?;
-    let names =
-        Vec::from_iter(names.split(' ').chain([FIX_TRIAL, CLIENT_TRIAL]).filter(|name| name.starts_with(prefix)));
+    let names = Vec::from_iter(names.split(' ').chain([CLIENT_TRIAL]).filter(|name| name.starts_with(prefix)));
     budget.run_units("trials", &names, |name, _| run_trial(sh, name, fresh_seed()?))
 }
 

@@ -243,8 +243,8 @@ fn a_stop_is_not_clean_if_the_last_segment_is_deleted() {
     cluster.await_convergence();
 }
 
-/// Restarts a node that is down, with a bit flipped in the header of the batch that `later` batches follow. Asserts that
-/// the node gets all its batches back.
+/// Restarts a node that is down, with a bit flipped in the header of the batch that `later` batches follow. Asserts
+/// that the node gets all its batches back.
 fn repair_header(cluster: &mut Cluster, at: usize, later: usize) {
     let node = &mut cluster.nodes[at];
     let intact = newest_batches(node);

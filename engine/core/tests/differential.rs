@@ -630,14 +630,13 @@ fn compare(mix: Mix) {
         mix != Mix::All || coverage.contracts.iter().all(enough),
         "too few expiries, settlements or reused locates"
     );
-    // The oracle has no order rules; `order_rules.rs` tests them. Only the feed reads `market_status`.
-    // The later features have their own flows or tests.
-    let has_oracle = |(feature, _): &(&Feature, _)| feature.release == "0.1.0" || feature.name == "reject_reasons";
-    let changed = REGISTRY.iter().zip(&coverage.changed).filter(has_oracle).map(|(_, count)| count);
-    assert!(
-        mix != Mix::All || changed.chain(&coverage.changed_while).all(enough),
-        "too few feature changes, or none in a busy venue"
-    );
+    for (Feature { name, .. }, count) in REGISTRY.iter().zip(&coverage.changed) {
+        assert!(
+            mix != Mix::All || enough(count) || TESTED_ELSEWHERE.contains(name),
+            "too few changes of {name}: activate it in engine/core/tests/common/flow.rs"
+        );
+    }
+    assert!(mix != Mix::All || coverage.changed_while.iter().all(enough), "too few feature changes in a busy venue");
     assert!(
         coverage.in_use > commands / 10_000 && coverage.restated > commands / 1_000,
         "too few wrapped numbers of live orders, or too few restated orders"
@@ -645,6 +644,28 @@ fn compare(mix: Mix) {
     assert!(coverage.without_trace * 400 > commands);
     assert!(mix != Mix::All || coverage.live_max >= BOUNDS[0].0 as usize, "the open-order capacity was never reached");
 }
+
+/// The features that the flow need not activate.
+const TESTED_ELSEWHERE: [&str; 15] = [
+    // The oracle has no order rules; `order_rules.rs` and `named_rules.rs` test them.
+    "rules",
+    "rules_2",
+    "named_rules",
+    "order_rule",
+    "order_rule_2",
+    "order_rule_3",
+    "order_rule_4",
+    // Only the feed reads it.
+    "market_status",
+    // These have their own flows or tests.
+    "funds",
+    "instrument_limits",
+    "live_prices",
+    "partition",
+    "corrections_0_3",
+    "corrections_0_4",
+    "corrections_0_5",
+];
 
 #[test]
 fn matches_oracle_under_small_work_limits() {

@@ -104,7 +104,7 @@ fn released_days_activate_every_feature() {
     // Release 99 is the trial release of `engine/core/next-release`.
     let released = REGISTRY.iter().filter(|feature| !feature.release.starts_with("99."));
     let lacking: Vec<_> = released.filter(|it| !numbers.contains(&it.number)).map(|it| it.name).collect();
-    assert!(lacking.is_empty(), "no day activates {lacking:?}");
+    assert!(lacking.is_empty(), "no day activates {lacking:?}: add one, and run the command at the top of released.rs");
 }
 
 /// Applies the records to the machine and to an oracle with a fault. Returns whether they differ.

@@ -243,7 +243,7 @@ impl<'a> Options<'a> {
     pub fn inherit(&mut self, original: &Detail, firm: [u8; 4], features: &Features) {
         // The pattern has no `..`, so that a new option does not compile until it is in one of these groups.
         let Self {
-            // This function inherits these.
+            // This function inherits these, so `keep` must store them.
             firm: _,
             group_id: _,
             customer_type: _,

@@ -45,8 +45,8 @@ pub struct Feature {
     pub per_instrument: bool,
 }
 
-/// The fields that most features have in common.
-const fn plain(id: FeatureId) -> Feature {
+/// The fields that most features have in common. `release` has no default, because a rollback relies on it.
+const fn plain(id: FeatureId, release: &'static str) -> Feature {
     Feature {
         id,
         number: id.number(),
@@ -56,7 +56,7 @@ const fn plain(id: FeatureId) -> Feature {
         lowest: 0,
         highest: 1,
         default: 0,
-        release: "0.1.0",
+        release,
         needs: 0,
         migrates: false,
         per_instrument: false,
@@ -115,9 +115,8 @@ const fn named_rule_slot(id: FeatureId) -> Feature {
         text: "number of a further named rule in force; `lockstep rule deploy` chooses a free one of these features",
         value_type: FeatureType::Number,
         highest: u32::MAX as u64,
-        release: "0.5.0",
         needs: FeatureId::NamedRules.number(),
-        ..plain(id)
+        ..plain(id, "0.5.0")
     }
 }
 
@@ -137,7 +136,7 @@ const ENTRIES: &[Feature] = &[
         highest: OUCH_QUANTITY_MAX as u64,
         default: OUCH_QUANTITY_MAX as u64,
         per_instrument: true,
-        ..plain(FeatureId::QuantityMax)
+        ..plain(FeatureId::QuantityMax, "0.1.0")
     },
     Feature {
         name: "price_max",
@@ -147,7 +146,7 @@ const ENTRIES: &[Feature] = &[
         highest: PRICE_CEILING,
         default: PRICE_CEILING,
         per_instrument: true,
-        ..plain(FeatureId::PriceMax)
+        ..plain(FeatureId::PriceMax, "0.1.0")
     },
     Feature {
         name: "displays_max",
@@ -157,7 +156,7 @@ const ENTRIES: &[Feature] = &[
         highest: 1_000,
         default: 100,
         per_instrument: true,
-        ..plain(FeatureId::DisplaysMax)
+        ..plain(FeatureId::DisplaysMax, "0.1.0")
     },
     Feature {
         name: "looks_max",
@@ -167,18 +166,18 @@ const ENTRIES: &[Feature] = &[
         highest: 10_000,
         default: 1_000,
         per_instrument: true,
-        ..plain(FeatureId::ScanLimit)
+        ..plain(FeatureId::ScanLimit, "0.1.0")
     },
     Feature {
         name: "post_only_reprice",
         text: "a post-only order that would trade rests at the next price instead of being cancelled",
         per_instrument: true,
-        ..plain(FeatureId::PostOnlyReprice)
+        ..plain(FeatureId::PostOnlyReprice, "0.1.0")
     },
     Feature {
         name: "live_allocation",
         text: "an instrument's allocation may change on an open day while it has orders",
-        ..plain(FeatureId::LiveAllocation)
+        ..plain(FeatureId::LiveAllocation, "0.1.0")
     },
     Feature {
         name: "reduced_percent_min",
@@ -186,7 +185,7 @@ const ENTRIES: &[Feature] = &[
         value_type: FeatureType::Number,
         highest: 100,
         migrates: true,
-        ..plain(FeatureId::ReducedPercentMin)
+        ..plain(FeatureId::ReducedPercentMin, "0.1.0")
     },
     Feature {
         name: "reprice_ticks_max",
@@ -197,17 +196,17 @@ const ENTRIES: &[Feature] = &[
         default: PRICE_CEILING,
         needs: FeatureId::PostOnlyReprice.number(),
         per_instrument: true,
-        ..plain(FeatureId::RepriceTicksMax)
+        ..plain(FeatureId::RepriceTicksMax, "0.1.0")
     },
     Feature {
         name: "professional_customers",
         text: "orders can have CustomerType P, professional; going back cancels these orders",
-        ..plain(FeatureId::ProfessionalCustomers)
+        ..plain(FeatureId::ProfessionalCustomers, "0.1.0")
     },
     Feature {
         name: "attribution",
         text: "orders can show their firm to the other side of a trade; sessions of protocol level 1 are told",
-        ..plain(FeatureId::Attribution)
+        ..plain(FeatureId::Attribution, "0.1.0")
     },
     Feature {
         name: "work_max",
@@ -216,95 +215,82 @@ const ENTRIES: &[Feature] = &[
         lowest: 1,
         highest: 1_000_000,
         default: 10_000,
-        ..plain(FeatureId::WorkMax)
+        ..plain(FeatureId::WorkMax, "0.1.0")
     },
     Feature {
         name: "rules",
         text: "operators can define order rules; a revert deletes them",
-        release: "0.2.0",
-        ..plain(FeatureId::Rules)
+        ..plain(FeatureId::Rules, "0.2.0")
     },
     Feature {
         name: "order_rule",
         text: "number of the rule that new orders and replacements must pass",
         value_type: FeatureType::Number,
         highest: u32::MAX as u64,
-        release: "0.2.0",
         needs: FeatureId::Rules.number(),
-        ..plain(FeatureId::OrderRule)
+        ..plain(FeatureId::OrderRule, "0.2.0")
     },
     Feature {
         name: "reject_reasons",
         text: "a rejected request has a distinct reason code instead of 0x0F, other",
-        release: "0.2.0",
-        ..plain(FeatureId::RejectReasons)
+        ..plain(FeatureId::RejectReasons, "0.2.0")
     },
     Feature {
         name: "market_status",
         text: "ITCH reports cancel-only periods, and that the market is open after a roll",
-        release: "0.2.0",
-        ..plain(FeatureId::MarketStatus)
+        ..plain(FeatureId::MarketStatus, "0.2.0")
     },
     Feature {
         name: "funds",
         text: "firms have balances, and an order on a funded instrument holds what it could cost",
-        release: "0.2.0",
-        ..plain(FeatureId::Funds)
+        ..plain(FeatureId::Funds, "0.2.0")
     },
     Feature {
         name: "instrument_limits",
         text: "an instrument can have a position limit, a highest price and a minimum notional; a revert deletes them",
-        release: "0.2.0",
-        ..plain(FeatureId::InstrumentLimits)
+        ..plain(FeatureId::InstrumentLimits, "0.2.0")
     },
     Feature {
         name: "live_prices",
         text: "tick size and price_min can change with open orders; settlements are published; a broken trade is not \
             the last price",
-        release: "0.2.0",
-        ..plain(FeatureId::LivePrices)
+        ..plain(FeatureId::LivePrices, "0.2.0")
     },
     Feature {
         name: "partition",
         text: "the cluster's number in the top 8 bits of order references and match numbers; set by init, and final",
         value_type: FeatureType::Number,
         highest: lockstep_record::PARTITION_MAX as u64,
-        release: "0.2.0",
-        ..plain(FeatureId::Partition)
+        ..plain(FeatureId::Partition, "0.2.0")
     },
     Feature {
         name: "corrections_0_3",
         text: "market buys, fees in the quote currency, final transfers, session terms, collars that recentre, checks of modifies",
-        release: "0.3.0",
-        ..plain(FeatureId::Corrections0_3)
+        ..plain(FeatureId::Corrections0_3, "0.3.0")
     },
     Feature {
         name: "rules_2",
         text: "order rules can have version 2 of the language, with state for each firm; a revert deletes such rules",
-        release: "0.3.0",
         needs: FeatureId::Rules.number(),
-        ..plain(FeatureId::Rules2)
+        ..plain(FeatureId::Rules2, "0.3.0")
     },
     Feature {
         name: "corrections_0_4",
         text: "a price band that follows the book, withdrawals that a stop freezes, a lasting suspension, defaults for firms",
-        release: "0.4.0",
         needs: FeatureId::Corrections0_3.number(),
-        ..plain(FeatureId::Corrections0_4)
+        ..plain(FeatureId::Corrections0_4, "0.4.0")
     },
     Feature {
         name: "corrections_0_5",
         text: "a minimum value for iceberg slices, room for orders in the price band, auctions that agree with that band",
-        release: "0.5.0",
         needs: FeatureId::Corrections0_4.number(),
-        ..plain(FeatureId::Corrections0_5)
+        ..plain(FeatureId::Corrections0_5, "0.5.0")
     },
     Feature {
         name: "named_rules",
         text: "four named order rules can be in force, and operators can set their fields; a revert deletes such rules",
-        release: "0.5.0",
         needs: FeatureId::Rules.number(),
-        ..plain(FeatureId::NamedRules)
+        ..plain(FeatureId::NamedRules, "0.5.0")
     },
     Feature { name: "order_rule_2", ..named_rule_slot(FeatureId::OrderRule2) },
     Feature { name: "order_rule_3", ..named_rule_slot(FeatureId::OrderRule3) },
@@ -318,8 +304,7 @@ const ENTRIES: &[Feature] = &[
         lowest: 1,
         highest: u32::MAX as u64,
         default: u32::MAX as u64,
-        release: "99.1.0",
-        ..plain(FeatureId::OrdersMax)
+        ..plain(FeatureId::OrdersMax, "99.1.0")
     },
 ];
 

@@ -17,6 +17,7 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 use serde::Deserialize;
 use std::error::Error;
 use std::ffi::OsStr;
+use std::fmt::Display;
 use std::path::Path;
 use std::time::Duration;
 
@@ -68,13 +69,7 @@ fn shadow(arguments: &ShadowArguments) -> Result<Report, Fatal> {
     report.requests = Some(requests);
     report.way_back = Some(match Binary::of_node(process) {
         Ok(running) => {
-            let speed =
-                prove_way_back(&running, &config, scratch.path(), &saved, report.from_index).map_err(|why| {
-                    Fatal::new(
-                        ExitCode::CheckFailed,
-                        format!("there is no way back from this binary: {why}. Do not install it"),
-                    )
-                })?;
+            let speed = prove_way_back(&running, &config, scratch.path(), &saved, report.from_index)?;
             WayBack::Proven { speed }
         }
         Err(why) => WayBack::NotChecked(why),
@@ -92,33 +87,50 @@ fn prove_way_back(
     directory: &Path,
     saved: &SnapshotInfo,
     from_index: u64,
-) -> Result<ReplaySpeed, Box<dyn Error>> {
-    running.load_snapshot(directory, saved.tail.index, TOOL_TIMEOUT)?;
+) -> Result<ReplaySpeed, Fatal> {
+    running.load_snapshot(directory, saved.tail.index, TOOL_TIMEOUT).map_err(no_way_back)?;
     let journal = journal_directory(config);
     let mut words = vec!["--json".to_owned(), format!("--until-time={}", saved.tail.timestamp)];
-    words.extend(replay_start(&journal, saved, from_index)?.map(|index| format!("--from-snapshot={index}")));
+    let start = replay_start(&journal, saved, from_index).map_err(no_way_back)?;
+    words.extend(start.map(|index| format!("--from-snapshot={index}")));
     let mut arguments = vec![OsStr::new("journal"), OsStr::new("replay"), journal.as_os_str()];
     arguments.extend(words.iter().map(OsStr::new));
     let replay = |binary: &Binary| -> Result<Replayed, Box<dyn Error>> {
         let output = binary.run_tool(&arguments, TOOL_TIMEOUT)?;
         Ok(serde_json::from_str(output.lines().find(|line| line.starts_with('{')).unwrap_or_default())?)
     };
-    let theirs = replay(running)?;
+    let theirs = replay(running).map_err(no_way_back)?;
     let hash = hex::encode(saved.state_hash);
-    if (theirs.index, &theirs.state_hash) != (saved.tail.index, &hash) {
-        let Replayed { index, state_hash, .. } = theirs;
-        let own = saved.tail.index;
-        return Err(format!(
-            "its snapshot after batch {own} has the state hash {hash}, and the running release has {state_hash} after batch {index}"
-        )
-        .into());
-    }
-    let own = replay(&Binary::running()?)?;
+    check_same_state(&theirs, saved.tail.index, &hash)?;
+    let own = replay(&Binary::running().map_err(no_way_back)?).map_err(no_way_back)?;
     Ok(ReplaySpeed {
         records: own.records,
         records_per_second: own.records_per_second,
         running_records_per_second: theirs.records_per_second,
     })
+}
+
+/// Compares the running release's replay with this binary's state, which has the hash `hash` after the batch `index`.
+fn check_same_state(theirs: &Replayed, index: u64, hash: &str) -> Result<(), Fatal> {
+    let Replayed { index: their_index, state_hash, .. } = theirs;
+    if *their_index != index {
+        let what = format!(
+            "the way back cannot be checked, because the running release has replayed the log to batch {their_index} \
+             instead of {index}. It reads the newest batches from the node's shared memory, so run this command on \
+             the node's host, with the same /dev/shm and /proc/sys/kernel/random/boot_id"
+        );
+        return Err(Fatal::new(ExitCode::CheckFailed, what));
+    }
+    if state_hash != hash {
+        return Err(no_way_back(format_args!(
+            "its snapshot after batch {index} has the state hash {hash}, and the running release has {state_hash}"
+        )));
+    }
+    Ok(())
+}
+
+fn no_way_back(why: impl Display) -> Fatal {
+    Fatal::new(ExitCode::CheckFailed, format!("there is no way back from this binary: {why}. Do not install it"))
 }
 
 /// The newest intact snapshot that leaves enough records until `end`, or else the oldest since the shadow's start.
@@ -138,4 +150,21 @@ fn replay_start(journal: &Path, end: &SnapshotInfo, from_index: u64) -> Result<O
         }
     }
     if from_index == 0 { Ok(None) } else { Ok(oldest) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression: a replay ended one batch early, and its hash was reported as a difference between the releases.
+    #[test]
+    fn only_states_after_the_same_batch_can_differ() {
+        let theirs = Replayed { index: 68, state_hash: "aa".to_owned(), records: 0, records_per_second: 0 };
+        let error = |index, hash| check_same_state(&theirs, index, hash).unwrap_err().message;
+        check_same_state(&theirs, 68, "aa").unwrap();
+        assert!(error(68, "bb").starts_with("there is no way back"));
+        for hash in ["aa", "bb"] {
+            assert!(error(69, hash).starts_with("the way back cannot be checked"));
+        }
+    }
 }

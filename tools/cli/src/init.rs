@@ -97,6 +97,8 @@ pub fn run(arguments: &InitArguments) -> Result<(), Fatal> {
     let default_path = if arguments.system { system::CONFIG } else { DEFAULT_PATHS[0] };
     let path = arguments.config.named().unwrap_or(default_path.into());
     if !arguments.cluster.gateways.is_empty() {
+        // The file exists already, so it is looked up as for any other command.
+        let path = if arguments.system { path } else { arguments.config.path().unwrap_or(path) };
         return add_gateways(arguments, &path);
     }
     let host = Host::new("/");

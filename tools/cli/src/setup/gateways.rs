@@ -130,10 +130,10 @@ fn nodes_of(config: &Config) -> Vec<HostPort> {
     vec![local(config.network.listen).into()]
 }
 
-fn plan_for(config: &Config, hosts: &[Endpoint], parent: &Path) -> Result<Vec<Planned>, Fatal> {
+fn plan_for(config: &Config, hosts: &[Endpoint], parent: &Path, has_token: bool) -> Result<Vec<Planned>, Fatal> {
     let keys = keys_of(config);
     let is_used = |name: &str| exists(&key_path(&keys, name)) || exists(&parent.join(name));
-    plan(hosts, config, system::is_service(config), false, nodes_of(config), is_used)
+    plan(hosts, config, system::is_service(config), has_token, nodes_of(config), is_used)
 }
 
 pub fn keys_of(config: &Config) -> PathBuf {
@@ -153,7 +153,7 @@ pub fn write_first(node_file: &Path, has_trading_api: bool, written: &mut Writte
     }
     let fix_file = if is_service { system::FIX_CONFIG.into() } else { directory.join(fix::CONFIG_NAME) };
     let host = Endpoint::of(&nodes_of(&config)[0]);
-    for gateway in plan_for(&config, &[host], directory)? {
+    for gateway in plan_for(&config, &[host], directory, false)? {
         gateway.authorize(&keys_of(&config), written)?;
         gateway.write_split(directory, &fix_file, written)?;
         if has_trading_api {
@@ -176,8 +176,14 @@ pub fn write_first(node_file: &Path, has_trading_api: bool, written: &mut Writte
 pub fn add(config: &Config, hosts: &[Endpoint], parent: &Path) -> Result<String, Fatal> {
     let mut table = Table::new(["directory", "clients connect to", "this node's copy of the key"]);
     let mut written = Written::default();
-    for gateway in plan_for(config, hosts, parent)? {
-        gateway.write(&parent.join(&gateway.name), &mut written)?;
+    let read = |path: &Path| fs::read(path).map(Zeroizing::new).map_err(io_fatal("read", path));
+    let token = config.monitor.token_file.as_deref().map(read).transpose()?;
+    for gateway in plan_for(config, hosts, parent, token.is_some())? {
+        let directory = parent.join(&gateway.name);
+        gateway.write(&directory, &mut written)?;
+        if let Some(token) = &token {
+            written.write(&directory.join(TOKEN_NAME), Content::Key, token)?;
+        }
         let copy = gateway.authorize(&keys_of(config), &mut written)?;
         let listen = gateway.listen.to_string();
         let copy = copy.display().to_string();
@@ -189,9 +195,11 @@ pub fn add(config: &Config, hosts: &[Endpoint], parent: &Path) -> Result<String,
             "copy these keys into the same directory of every other node, standbys too; no restart is needed.\nThen ";
     }
     let nodes = Vec::from_iter(nodes_of(config).iter().map(ToString::to_string)).join(", ");
+    let is_service = system::is_service(config);
+    let install_token = if is_service && token.is_some() { system::INSTALL_GATEWAY_TOKEN } else { "" };
     Ok(format!(
-        "{next}move each directory to its host, which must reach {nodes}, and run in it:\n{}",
-        start_commands(system::is_service(config))
+        "{next}move each directory to its host, which must reach {nodes}, and run in it:\n{install_token}{}",
+        start_commands(is_service)
     ))
 }
 
@@ -225,6 +233,21 @@ mod tests {
         let planned = plan(&hosts, &Config::parse(text).unwrap(), false, false, Vec::new(), |_| false).unwrap();
         assert_eq!(GatewayConfig::parse(&planned[0].text).unwrap().network.connections_max, GATEWAY_CLIENTS_MAX);
         assert_eq!(lockstep_fix::Config::parse(&planned[0].fix_text).unwrap().partition, 3);
+    }
+
+    /// Regression: Prometheus could not reach the monitor of an added gateway until its file was edited.
+    #[test]
+    fn an_added_gateway_is_monitored_like_the_nodes() {
+        let directory = tempfile::tempdir().unwrap();
+        let at = |name: &str| directory.path().join(name);
+        let monitor = "monitor = { listen = '10.0.0.1:9190', token_file = 'secret' }";
+        fs::write(at("venue.toml"), format!("data.directory = 'd'\nnetwork.listen = '10.0.0.1:9001'\n{monitor}"))
+            .unwrap();
+        fs::write(at("secret"), "the token").unwrap();
+        add(&Config::load(&at("venue.toml")).unwrap(), &["10.0.0.8".parse().unwrap()], directory.path()).unwrap();
+        let monitor = GatewayConfig::load(&at("gateway-1/gateway.toml")).unwrap().monitor;
+        assert_eq!(monitor.listen.to_string(), "10.0.0.8:9290");
+        assert_eq!(fs::read(monitor.token_file.unwrap()).unwrap(), b"the token");
     }
 
     #[test]

@@ -2,15 +2,21 @@
 
 use super::finding::Finding;
 use crate::journal;
+use crate::setup::system;
 use lockstep_admin_api::client::AdminClient;
 use lockstep_admin_api::protocol::{CapacityView, Command};
 use lockstep_config::{Config, journal_directory};
 use lockstep_core::{Bounds, Capacity, RiskBounds, StateMachine, state_bytes_required};
+use lockstep_journal::storage::DirectStorage;
 use lockstep_node::pipeline::check_initial_capacity;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::process::host_memory;
+use lockstep_storage::drill::Drill;
+use rustix::fs::Access;
 use std::fs::File;
 use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -28,7 +34,49 @@ pub fn check(config: &Config, is_running: bool) -> Vec<Finding> {
         }
         Err(why) => Finding::unknown(MEMORY, format!("the venue's capacities cannot be read: {why}")),
     };
-    vec![access(config), memory]
+    [access(config), memory].into_iter().chain(archive(config)).collect()
+}
+
+/// A node does not start if it cannot create its configured archive. `None` if it has none.
+fn archive(config: &Config) -> Option<Finding> {
+    const NAME: &str = "archive directory";
+    let is_drill = matches!(Drill::read(&DirectStorage::at(&journal_directory(config))), Ok(Some(_)));
+    let directory = std::path::absolute(config.archive.directory.as_ref().filter(|_| !is_drill)?).ok()?;
+    let path = directory.display();
+    let existing = directory.ancestors().find_map(|it| it.canonicalize().ok())?;
+    if let Some(permitted) = paths_of_service(config)
+        && !permitted.iter().any(|it| existing.starts_with(it))
+    {
+        let remedy =
+            format!("create it, and add `ReadWritePaths={path}` under [Service] with `systemctl edit lockstep`");
+        return Some(Finding::fail(NAME, format!("the unit lockstep.service may not write to {path}"), remedy));
+    }
+    // The data directory belongs to the node's user.
+    if config.data.directory.metadata().is_ok_and(|data| data.uid() != rustix::process::geteuid().as_raw()) {
+        return Some(Finding::unknown(NAME, format!("to check {path}, run `doctor` as the node's user")));
+    }
+    if !existing.is_dir() || rustix::fs::access(&existing, Access::WRITE_OK | Access::EXEC_OK).is_err() {
+        let what = format!("the node cannot write to {path}, because {} is no writable directory", existing.display());
+        return Some(Finding::fail(
+            NAME,
+            what,
+            "create the directory for the node's user, or change archive.directory",
+        ));
+    }
+    Some(Finding::pass(NAME, format!("the node can write to {path}")))
+}
+
+/// The directories to which systemd lets the packaged service write. `None` for another node, or without systemd.
+fn paths_of_service(config: &Config) -> Option<Vec<PathBuf>> {
+    if !system::is_service(config) {
+        return None;
+    }
+    let arguments = ["show", "--value", "--property=ReadWritePaths", "lockstep.service"];
+    let output = std::process::Command::new("systemctl").args(arguments).output().ok()?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    let paths =
+        text.split_whitespace().filter_map(|it| Path::new(it.trim_start_matches(['-', '+'])).canonicalize().ok());
+    Some(Vec::from_iter(paths)).filter(|paths| !paths.is_empty())
 }
 
 /// Checks the cluster key and the groups of the admin socket.
@@ -98,6 +146,20 @@ fn compare(config: &Config, needed: u64, host_bytes: Option<u64>) -> Finding {
 mod tests {
     use super::super::finding::Status;
     use super::*;
+
+    /// Regression: `doctor` passed a backup directory that the node could not create, and the restart failed.
+    #[test]
+    fn an_archive_that_cannot_be_created_fails() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut config = Config::parse("data.directory = 'd'\nnetwork.listen = '127.0.0.1:1'").unwrap();
+        config.data.directory = directory.path().to_owned();
+        assert!(archive(&config).is_none());
+        File::create(directory.path().join("file")).unwrap();
+        for (path, status) in [("new/copy", Status::Pass), ("file/copy", Status::Fail)] {
+            config.archive.directory = Some(directory.path().join(path));
+            assert_eq!(archive(&config).unwrap().status, status, "{path}");
+        }
+    }
 
     #[test]
     fn a_limit_that_is_set_too_high_does_not_hide_a_small_host() {

@@ -320,7 +320,7 @@ def check_bypass(machine):
 
 
 def deploy(scratch, deb):
-    """Runs every block of deploy.md. Returns the nodes and the gateway's host."""
+    """Runs deploy.md. Returns the nodes, the gateway's host, and the last block, which cancels the page's order."""
     page = iter(blocks((HOW_TO / "deploy.md").read_text()))
 
     def run(place, machines, directory=".", **options):
@@ -362,8 +362,9 @@ def deploy(scratch, deb):
         console = f"http://{first.address}:9190/api/state"
         assert not gateway.get(console)
         wait_until("the console has its feed", lambda: '"feed":"live"' in gateway.get(f"--user any:$(cat monitoring/monitor.token) {console}"))
+    undo = next(page)
     assert next(page, None) is None, "the page has a block that was not run"
-    return nodes, gateway
+    return nodes, gateway, undo
 
 
 def park_threads(machine):
@@ -379,7 +380,7 @@ def signed_request(path, key, secret, passphrase):
 
 
 def check_cluster(scratch, deb):
-    (first, *others), gateway = deploy(scratch, deb)
+    (first, *others), gateway, undo = deploy(scratch, deb)
     new = boot(scratch, 4, deb)
     with check("a feed refuses a host that `init` was not given"):
         # It closes the connection at once, where it would wait for a login.
@@ -398,6 +399,31 @@ def check_cluster(scratch, deb):
         wait_until("it has the order", lambda: "99000" in new.attempt("lockstep admin show book BTC-USD", user="lockstep").stdout)
         console = f"--user any:$(cat /etc/lockstep/monitor.token) http://{new.address}:9190/api/state"
         wait_until("its console has its feed", lambda: '"feed":"live"' in new.get(console))
+    with check("an added gateway needs no edit, and its monitor takes the site's token"):
+        first.run("install -d -o lockstep added")
+        printed = first.run(f"cd added; lockstep init --gateways {new.address}", user="lockstep")
+        shutil.move(first.work / "added/gateway-2", new.work)
+        for machine in [*others, new]:
+            shutil.copy(first.root / "etc/lockstep/gateway-keys/gateway-2.key", machine.work)
+            machine.run(re.search(r"`(sudo install .*gateway-2.key.*?)`", (HOW_TO / "gateway.md").read_text())[1])
+        new.run("cd gateway-2\n" + printed.split("run in it:")[1])
+        ready = f"--user any:$(cat monitoring/monitor.token) http://{new.address}:9291/ready"
+        wait_until("it is ready", lambda: gateway.succeeds(f"curl --fail --silent {ready}"))
+    with check("`doctor` fails if the unit may not write to the archive"):
+        edit = 'sed \'s|^directory = "/var/lib/lockstep/archive"|directory = "/srv/copy"|\''
+        first.run(f"install -d -o lockstep /srv/copy; {edit} {CONFIG} >/etc/lockstep/copy.toml")
+        doctor = "lockstep doctor --config /etc/lockstep/copy.toml"
+        assert "may not write to /srv/copy" in first.run(doctor, user="lockstep", code=1)
+        drop_in = "/etc/systemd/system/lockstep.service.d"
+        first.run(f"mkdir -p {drop_in}; printf '[Service]\\nReadWritePaths=/srv/copy\\n' >{drop_in}/copy.conf; systemctl daemon-reload")
+        assert "can write to /srv/copy" in first.run(doctor, user="lockstep")
+    with check("the page's last block undoes its test"):
+        first.run(undo)
+        assert "99000" not in first.admin("show book BTC-USD") and "100000" not in first.admin("show balances")
+        # The next check trades against this order.
+        first.admin("deposit ALFA 100000 USD --id 3")
+        order = f"lockstep order --address {gateway.address}:9002 --user ALFA01 buy 0.5 BTC-USD 99000"
+        gateway.run(order, password=gateway.passwords["ALFA01"])
     with check("a lost quorum does not trip the watchdog"):
         pid = unit(first, "MainPID")
         for machine in [*others, new]:

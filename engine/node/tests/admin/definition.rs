@@ -189,7 +189,10 @@ fn different_and_empty_files_change_nothing() {
 fn a_restart_and_a_promotion_apply_no_stale_file() {
     let mut venue = Venue::with_standby();
     let cluster = &mut venue.cluster;
-    set_password(cluster, 1, &hash("other"));
+    set_password(cluster, 1, "none");
+    set_password(cluster, 2, &hash("other"));
+    assert!(!can_log_in(cluster, "BOB"));
+    set_password(cluster, 2, &hash("secret"));
     let definition = |cluster: &mut Cluster| {
         let logins = ["ALICE", "BOB"].map(|user| can_log_in(cluster, user));
         let leader = cluster.await_leader();
@@ -199,8 +202,9 @@ fn a_restart_and_a_promotion_apply_no_stale_file() {
     assert_eq!(expected.0, [false, true]);
     cluster.await_convergence();
 
-    // The files have the old password, another lot size and calendar, and one more instrument.
+    // The files have both users' old passwords, another lot size and calendar, and one more instrument.
     for node in &mut cluster.nodes {
+        node.config.sessions[1].password_argon2id = Some(hash("other").into());
         let more = "lot_size = 100\n[[instrument]]\nid = 4\nsymbol = \"RAIN\"\n";
         node.config.instruments = Config::parse(&config_text(node.address().ip(), more)).unwrap().instruments;
         node.config.day = toml::from_str("opening = \"operator\"\ntime_zone = \"Asia/Tokyo\"").unwrap();

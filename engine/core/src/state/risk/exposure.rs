@@ -153,7 +153,7 @@ impl Risk {
     /// Adds the notional of a quantity, and a number of orders, to the totals of a session and a firm.
     #[inline(always)]
     fn add_to_totals(&mut self, order: &OrderRisk, quantity: Quantity, orders: u32) {
-        let notional = self.count(order, quantity, U256::wrapping_add);
+        let notional = self.count(order, quantity, |total, amount| total + amount);
         for exposure in self.exposures(order) {
             exposure.open_notional += notional;
             exposure.open_orders += orders;
@@ -162,7 +162,10 @@ impl Risk {
 
     #[inline(always)]
     fn subtract_from_totals(&mut self, order: &OrderRisk, quantity: Quantity, orders: u32) {
-        let notional = self.count(order, quantity, U256::wrapping_sub);
+        let notional = self.count(order, quantity, |total, amount| {
+            debug_assert!(total >= amount, "an order is released twice, or was never counted");
+            total - amount
+        });
         for exposure in self.exposures(order) {
             exposure.open_notional -= notional;
             exposure.open_orders -= orders;

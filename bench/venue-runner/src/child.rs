@@ -13,6 +13,8 @@ use std::time::{Duration, Instant};
 
 /// Far longer than the slowest command of a test needs in a debug build on a loaded host.
 const DEADLINE: Duration = Duration::from_secs(600);
+/// The longest wait for the end of a killed descendant.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 pub trait WithDeadline {
@@ -137,8 +139,21 @@ impl Drop for Running {
 fn kill_tree(process: u32) {
     // A stopped process neither starts nor reaps children, so their ids stay valid.
     let _ = signals::freeze(process);
-    children_of(process).for_each(kill_tree);
+    for child in children_of(process) {
+        kill_tree(child);
+        // A killed process holds its locks and ports until the kernel has freed its memory.
+        let until = Instant::now() + EXIT_TIMEOUT;
+        while !has_ended(child) && Instant::now() < until {
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
     let _ = signals::kill(process);
+}
+
+/// Returns whether all threads of a process have ended, even if its parent has not reaped it.
+fn has_ended(process: u32) -> bool {
+    let Ok(status) = fs::read_to_string(format!("/proc/{process}/status")) else { return true };
+    status.contains("\nState:\tZ") && status.contains("\nThreads:\t1\n")
 }
 
 /// The ids of the child processes of `process`.
@@ -198,6 +213,20 @@ fn lock(bytes: &Mutex<Vec<u8>>) -> MutexGuard<'_, Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Regression: a test killed a shell, and started a node again while the shell's node still had the journal's lock.
+    #[test]
+    fn descendants_have_ended_when_a_command_is_dropped() {
+        let mut shell = Command::new("sh");
+        // The child is slow to end, because the kernel must free 100 MB or more.
+        let grow = "until grep -Eq 'VmRSS:.*[0-9]{6} kB' /proc/$!/status; do :; done";
+        shell.args(["-c", &format!("dd if=/dev/zero of=/dev/null bs=256M & {grow}; echo child $!; wait")]);
+        let mut running = shell.start().unwrap();
+        let child = running.wait_for_line("child ").unwrap().parse().unwrap();
+        assert!(!has_ended(child));
+        drop(running);
+        assert!(has_ended(child));
+    }
 
     /// Regression: a test waited 17 minutes for a shell whose command never ended.
     #[test]

@@ -160,11 +160,11 @@ pub struct ClusterState {
     pub time_step: TimeStep,
     /// The most advanced log that a peer has reported.
     pub furthest: Option<LogReport>,
-    /// See [`HealthMonitor::last_reports`].
+    /// See `HealthMonitor::last_reports`.
     pub last_reports: Vec<(NodeId, LogReport, u64)>,
     /// When another voter last reported its log position.
     pub voter_report_ns: Option<u64>,
-    /// See [`HealthMonitor::stale_ns`].
+    /// See `HealthMonitor::stale_ns`.
     pub stale_ns: Option<u64>,
     /// The other voters that are not connected.
     pub absent: NodeSet,

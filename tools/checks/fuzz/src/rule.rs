@@ -73,7 +73,7 @@ pub mod rule_source {
         }
     }
 
-    /// The sources of the golden rules, and values for the fields of [`OLD`] and [`OLD_FIRM`].
+    /// The sources of the golden rules, and values for the fields of `OLD` and `OLD_FIRM`.
     pub fn seeds() -> Vec<Vec<u8>> {
         let files = [
             include_str!("../../../../engine/rule/tests/golden/version-1.txt"),

@@ -194,7 +194,7 @@ pub enum ChangeRefused {
     )]
     Volatile(NodeId),
     #[error(
-        "node {new} has never reached node {missing}, so its vote would not count, and quorum could be lost: check that node \
+        "node {new} has not reached node {missing} since it started, so one of the two might not count as a voter, and quorum could be lost: check that node \
          {missing} runs, that each of the two has the other's address in `cluster.nodes`, and that no firewall separates them. If node \
          {missing} is lost, remove or replace it first"
     )]

@@ -427,7 +427,10 @@ impl HealthMonitor {
                 // Standbys may become voters together.
                 let voters = members.voters.iter().chain(members.standbys.iter());
                 let voters = voters.filter(|node| *node != self.node);
-                let voters = voters.filter(|voter| journals.get(voter.0).is_none());
+                // A voter does not count while it lacks the journal id of another, so each must have stored the other.
+                let voters = voters.filter(|voter| {
+                    journals.get(voter.0).is_none() || !self.peer_reports.is_start_stored_by(*voter, self.start)
+                });
                 for (slot, voter) in unreached.iter_mut().zip(voters) {
                     *slot = voter.0;
                 }

@@ -24,7 +24,7 @@ pub struct PeerReport {
     pub acknowledged: Option<Acknowledged>,
     /// The round trip within which it reaches a quorum. `None` if it reaches none, or its release does not report that.
     pub quorum_round_trip_ns: Option<u64>,
-    /// If the peer has no vote: the voters and standbys that it has never reached. `None`: not reported yet.
+    /// If the peer has no vote: the voters and standbys that it has not reached. `None`: not reported yet.
     unreached: Option<NodeIds>,
     /// The progress of its state sync; `None`: it is not in state sync.
     pub copied: Option<TransferProgress>,
@@ -200,7 +200,7 @@ impl PeerReports {
         other?.copied
     }
 
-    /// The voters and standbys that a node without a vote has never reached, if it has reported them.
+    /// The voters and standbys that a node without a vote has not reached, if it has reported them.
     pub fn unreached(&self, node: NodeId) -> Option<NodeIds> {
         let other = self.peers.iter().find(|other| other.node == node);
         other?.unreached
@@ -336,11 +336,13 @@ impl PeerReports {
     /// detect a rollback of this node's disk. A standby counts itself too: it is in no quorum that a rollback could
     /// weaken, and must not stay unhealthy because the voters have lost theirs.
     pub fn is_start_stored_by_quorum(&self, voters: &[NodeId], start: u64) -> bool {
-        let has_stored = |other: &&PeerReport| {
-            let position = other.position.filter(|position| position.known_start == start);
-            voters.contains(&other.node) && position.is_some()
-        };
-        self.peers.iter().filter(has_stored).count() + 1 > voters.len() / 2
+        voters.iter().filter(|voter| self.is_start_stored_by(**voter, start)).count() + 1 > voters.len() / 2
+    }
+
+    /// Whether the peer `node` has stored the incarnation `start`, and with it this node's journal id.
+    pub fn is_start_stored_by(&self, node: NodeId, start: u64) -> bool {
+        let other = self.peers.iter().find(|other| other.node == node);
+        other.and_then(|other| other.position).is_some_and(|position| position.known_start == start)
     }
 
     /// Whether any peer has stored the incarnation `start`.

@@ -59,8 +59,8 @@ pub enum ControlMessage {
     Admin(AdminFragment),
     /// Part of an entry of the sender's address table.
     Address(AddressFragment),
-    /// The voters that the sender, which has no vote, has never reached. As a voter it would not
-    /// count until it has.
+    /// The voters that the sender, which has no vote, has not reached: one of the two has yet to store the other.
+    /// If the sender became a voter, that one would not count.
     Unreached(NodeIds),
     /// The progress of the sender's state sync.
     SyncProgress(TransferProgress),

@@ -63,7 +63,7 @@ impl<D: Driver> Replica<D> {
         }
     }
 
-    /// Whether a site switch could begin now. Standbys that have never reached each other would not
+    /// Whether a site switch could begin now. Standbys that have not reached each other would not
     /// count as voters.
     fn check_switch(&self) -> Result<(), ChangeRefused> {
         let standbys = self.log.propose_change(MembershipChange::SwitchSite)?.voters;

@@ -458,7 +458,7 @@ fn switchover_requires_ready_standbys_and_status_shows_why() {
     trade_until(cluster, clients, &mut venue.trades, &request, ChangeState::Done);
     cluster.run_for(LONG);
     let reason = cluster.view(leader).switch_refused.unwrap();
-    assert!(reason.contains("has never reached node"), "{reason}");
+    assert!(reason.contains("has not reached node"), "{reason}");
     assert!(refused(cluster, leader).contains(&reason));
     venue.trade();
     venue.cluster.network.heal_all();

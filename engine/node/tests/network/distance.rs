@@ -4,7 +4,8 @@ use crate::support::client::Client;
 use crate::support::disks::lose_power_and_damage;
 use crate::support::harness::{Cluster, KEY, host_ip};
 use crate::support::leadership::{leads, serves, switch_to};
-use lockstep_admin_api::protocol::{Command, Outcome, TransferLeadership};
+use crate::support::membership::{repeat_until, step};
+use lockstep_admin_api::protocol::{AddNode, ChangeState, Command, Outcome, TransferLeadership};
 use lockstep_config::AgentName;
 use lockstep_net::Link;
 use lockstep_runtime::counters::CounterId;
@@ -368,4 +369,33 @@ fn a_repair_survives_crossed_connections() {
         let took = cluster.run("the repair", |cluster| cluster.nodes[0].running.is_some());
         assert!(took < 6 * SECOND, "{standby_boots_after:?}: {took:?}");
     }
+}
+
+/// Regression: a new node got its vote as soon as it had the journal id of a distant voter, while the end of their
+/// handshake was still on the line. The new node then failed. The distant voter had never heard of it, and so stopped
+/// counting. Three healthy voters of four could neither commit nor remove the fourth.
+#[test]
+fn a_new_voter_that_fails_at_once_leaves_a_quorum() {
+    let mut outcomes = Vec::new();
+    for cut_after_ms in (0..=1_000).step_by(100) {
+        let mut cluster = two_sites(&[1, 2], &[3], false, 200);
+        separate(&cluster, &[4], &[3], 200);
+        let request = Command::AddNode(AddNode { node: Some(4), standby: false });
+        repeat_until(&mut cluster, 0, &request, ChangeState::AwaitingNode);
+        cluster.add(4, &[1, 2, 3, 4]);
+        cluster.run_for(cut_after_ms * MS);
+        cluster.network.partition(&[host_ip(4)], &[host_ip(3)]);
+        let is_voter = (0..20).any(|_| {
+            cluster.run_for(50 * MS);
+            step(&mut cluster, 0, &request).unwrap().state == ChangeState::Done
+        });
+        outcomes.push(is_voter);
+        cluster.nodes[3].running = None;
+        cluster.run_for(SECOND / 2);
+        let problems = cluster.view(2).members.remove(2).problems;
+        assert!(!problems.contains(&"bootstrapping".into()), "cut after {cut_after_ms} ms");
+        let mut clients = cluster.log_in(Default::default());
+        cluster.trade(&mut clients, 1);
+    }
+    assert!(!outcomes[0] && outcomes.contains(&true), "the cuts are not on both sides of the handshake: {outcomes:?}");
 }

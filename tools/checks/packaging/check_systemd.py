@@ -417,6 +417,8 @@ def check_cluster(scratch, deb):
         drop_in = "/etc/systemd/system/lockstep.service.d"
         first.run(f"mkdir -p {drop_in}; printf '[Service]\\nReadWritePaths=/srv/copy\\n' >{drop_in}/copy.conf; systemctl daemon-reload")
         assert "can write to /srv/copy" in first.run(doctor, user="lockstep")
+        first.run("sed -i s,/srv/copy,/var/log/lockstep/copy, /etc/lockstep/copy.toml")
+        assert "can write to /var/log/lockstep/copy" in first.run(doctor, user="lockstep")
     with check("the page's last block undoes its test"):
         first.run(undo)
         assert "99000" not in first.admin("show book BTC-USD") and "100000" not in first.admin("show balances")

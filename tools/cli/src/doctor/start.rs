@@ -71,12 +71,12 @@ fn paths_of_service(config: &Config) -> Option<Vec<PathBuf>> {
     if !system::is_service(config) {
         return None;
     }
-    let arguments = ["show", "--value", "--property=ReadWritePaths", "lockstep.service"];
+    let arguments = ["show", "--value", "--property=ReadWritePaths,LogsDirectory", "lockstep.service"];
     let output = std::process::Command::new("systemctl").args(arguments).output().ok()?;
     let text = String::from_utf8_lossy(&output.stdout);
-    let paths =
-        text.split_whitespace().filter_map(|it| Path::new(it.trim_start_matches(['-', '+'])).canonicalize().ok());
-    Some(Vec::from_iter(paths)).filter(|paths| !paths.is_empty())
+    // Only `LogsDirectory` has relative paths. An absolute path replaces the one to which it is joined.
+    let paths = text.split_whitespace().map(|it| Path::new("/var/log").join(it.trim_start_matches(['-', '+'])));
+    Some(Vec::from_iter(paths.filter_map(|it| it.canonicalize().ok()))).filter(|paths| !paths.is_empty())
 }
 
 /// Checks the cluster key and the groups of the admin socket.

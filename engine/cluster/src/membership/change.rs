@@ -133,11 +133,12 @@ pub fn check_lost(
 /// Takes the next step, if it is due. Returns the new node and its progress. `highest`: the highest
 /// id of any current or former member. If the old node has already left and no node is joining, the
 /// old one is returned with [`ChangeProgress::Done`]. `silence_ns`: how long a peer may be silent
-/// and still count as alive.
+/// and still count as alive. `membership_index`: the batch that last changed the membership.
 pub fn advance(
     log: &mut ReplicatedLog,
     request: JoinRequest,
     highest: NodeId,
+    membership_index: u64,
     peer_reports: &PeerReports,
     now_ns: u64,
     silence_ns: u64,
@@ -156,8 +157,11 @@ pub fn advance(
     if request.new.is_none() && left.is_none() {
         return Ok((new, ChangeProgress::Proposed));
     }
+    // Having replicated the log is not enough: the first batches allocate the whole state, which can take many seconds,
+    // and the node's health check reports that lag only after an election timeout.
+    let has_applied_history = peer_reports.has_applied(new, membership_index);
     if request.is_standby {
-        return add_standby(log, new, highest, peer_reports, now_ns, silence_ns);
+        return add_standby(log, new, highest, has_applied_history, peer_reports, now_ns, silence_ns);
     }
     if members.voters.contains(new) && left == request.old {
         return Ok((new, ChangeProgress::Done));
@@ -183,7 +187,7 @@ pub fn advance(
     // the quorum without contributing to it.
     if let Ok(next) = log.raft.propose_change(change) {
         let unreached = peer_reports.unreached(new);
-        let Some(unreached) = unreached.filter(|_| has_applied_history(log, new, peer_reports)) else {
+        let Some(unreached) = unreached.filter(|_| has_applied_history) else {
             return Ok((new, sync_progress(log, new, peer_reports, now_ns, silence_ns)));
         };
         if let Some(missing) = next.voters.iter().find(|voter| unreached.contains(&voter.0)) {
@@ -210,13 +214,14 @@ fn add_standby(
     log: &mut ReplicatedLog,
     new: NodeId,
     highest: NodeId,
+    has_applied_history: bool,
     peer_reports: &PeerReports,
     now_ns: u64,
     silence_ns: u64,
 ) -> Result<(NodeId, ChangeProgress), ChangeRefused> {
     let members = *log.raft.membership();
     if members.standbys.contains(new) {
-        let progress = if log.raft.is_caught_up(new) && has_applied_history(log, new, peer_reports) {
+        let progress = if log.raft.is_caught_up(new) && has_applied_history {
             ChangeProgress::Done
         } else {
             sync_progress(log, new, peer_reports, now_ns, silence_ns)
@@ -231,13 +236,6 @@ fn add_standby(
         });
     }
     begin(log, new, MembershipChange::AddStandby(new))
-}
-
-/// Whether a new node has applied the log up to the newest membership, and so everything from before it was added.
-/// Having replicated it is not enough: the first batches allocate the whole state, which can take many seconds, and the
-/// node's health check reports that lag only after an election timeout.
-fn has_applied_history(log: &ReplicatedLog, node: NodeId, peer_reports: &PeerReports) -> bool {
-    peer_reports.has_applied(node, log.raft.membership_index().0)
 }
 
 /// Begins a change, or waits for the one that is in the log and not committed yet. It may be this one.

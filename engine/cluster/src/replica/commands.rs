@@ -213,7 +213,9 @@ impl<D: Driver> Replica<D> {
                 {
                     return AdminResponse::Join(Err(refused));
                 }
-                AdminResponse::Join(change::advance(log, join, highest, peer_reports, now_ns, silence_ns))
+                // Raft knows only the changes since this node's start.
+                let index = self.membership.current.index.max(log.raft.membership_index().0);
+                AdminResponse::Join(change::advance(log, join, highest, index, peer_reports, now_ns, silence_ns))
             }
         }
     }

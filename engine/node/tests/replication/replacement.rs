@@ -2,10 +2,10 @@
 
 use crate::support::environment::formatted;
 use crate::support::harness::Cluster;
-use crate::support::membership::{members, step, trade_until};
+use crate::support::membership::{add_standby, members, repeat_until, step, trade_until};
 use crate::support::snapshots::stop_with_snapshot;
 use lockstep_admin_api::protocol::{AddNode, ChangeState, Command, RemoveNode, ReplaceNode};
-use lockstep_config::JOURNAL_DIRECTORY;
+use lockstep_config::{AgentName, JOURNAL_DIRECTORY};
 use lockstep_journal::archive::{Archive, ArchiveKind};
 use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_runtime::fatal::ExitCode;
@@ -318,6 +318,36 @@ fn learner_gets_no_vote_if_that_could_lose_quorum() {
     cluster.run_for(Duration::from_millis(100));
     trade_until(&mut cluster, &mut clients, &mut trades, &request, ChangeState::Done);
     cluster.await_convergence();
+}
+
+/// Regression: a leader that had restarted no longer knew the index of the newest membership, so it gave a vote to a
+/// node that lacked that membership. The node then restarted, and took no part in the election that needed its vote.
+#[test]
+fn restarted_leader_gives_no_vote_before_the_newest_membership_is_applied() {
+    let mut cluster = Cluster::new();
+    let leader = cluster.await_leader();
+    repeat_until(&mut cluster, leader, &add_standby(Some(4)), ChangeState::AwaitingNode);
+    cluster.add(4, &[1, 2, 3, 4]);
+    // After this time, the new node would itself report that its engine lags.
+    cluster.nodes[3].running = None;
+    cluster.nodes[3].config.cluster.election_timeout_ms = 10_000;
+    cluster.nodes[3].start();
+    repeat_until(&mut cluster, leader, &add_standby(Some(4)), ChangeState::Done);
+    cluster.nodes[3].hanging = Some(AgentName::Engine);
+    repeat_until(&mut cluster, leader, &add_standby(Some(5)), ChangeState::AwaitingNode);
+    cluster.run_for(Duration::from_millis(20));
+    for node in &mut cluster.nodes[..3] {
+        node.running = None;
+        node.start();
+    }
+    let leader = cluster.await_leader();
+    let promote = Command::AddNode(AddNode { node: Some(4), standby: false });
+    for _ in 0..25 {
+        assert_eq!(step(&mut cluster, leader, &promote).unwrap().state, ChangeState::CatchingUp);
+        cluster.run_for(Duration::from_millis(20));
+    }
+    cluster.nodes[3].hanging = None;
+    repeat_until(&mut cluster, leader, &promote, ChangeState::Done);
 }
 
 /// Regression: an operator mistyped an id, and `replace` permanently removed a healthy voter.

@@ -46,9 +46,9 @@ class BypassCluster(Cluster):
         self._configure()
 
 
-def kernel_bytes(trial, node):
-    """By the addresses of each link of `node`, the bytes that its socket has received and sent."""
-    words = ["ss", "-HOtin", "state", "established", f"( sport = :{PEER_PORT} or dport = :{PEER_PORT} )"]
+def kernel_bytes(trial, node, port=PEER_PORT):
+    """By the addresses of each connection of `node` from or to `port`, the bytes that its socket has received and sent."""
+    words = ["ss", "-HOtin", "state", "established", f"( sport = :{port} or dport = :{port} )"]
     lines = subprocess.check_output([*trial.network.inside(node), *words], text=True).splitlines()
     return {tuple(line.split()[2:4]): re.findall(r"bytes_(?:received|sent):\d+", line) for line in lines}
 

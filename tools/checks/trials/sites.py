@@ -1,6 +1,6 @@
-"""The site of the client, scale, upgrade and distance trials, and their command line.
+"""The site of the client, scale, upgrade, distance and deployment trials, and their command line.
 
-Each node has a network of its own. The gateway, the FIX translator and the trading API run beside the clients.
+Each node has a network of its own. By default, the gateway, the FIX translator and the trading API run beside the clients.
 """
 
 import argparse
@@ -24,13 +24,21 @@ WAIT_SECONDS_MAX = 120
 class Site(Launcher):
     """A cluster of the preset `continuous`. The launcher's processes are the services `gateway`, `fix` and `api`."""
 
+    #: The command prefix that enters the network of the services.
+    gateway_host = ()
+
     def __init__(self, binary, directory, voters, standbys=(), firms=2):
         super().__init__(binary, directory, WAIT_SECONDS_MAX)
         self.network = Network([*voters, *standbys])
-        self.cluster = PresetCluster(binary, directory, self.network, voters, standbys, firms)
+        self.cluster = self.write_files(voters, standbys, firms)
         #: The clients' threads. Each has the event `stopping`, and `failure`.
         self.traders = []
-        shutil.copy(directory / "gateway-1/gateway.key", directory)
+
+    def write_files(self, voters, standbys, firms):
+        """Writes the files of the nodes and the services, and returns the cluster."""
+        cluster = PresetCluster(self.binary, self.directory, self.network, voters, standbys, firms)
+        shutil.copy(self.directory / "gateway-1/gateway.key", self.directory)
+        return cluster
 
     def configure_gateway(self, nodes):
         """`init` has written the services' files for a single node on this host."""
@@ -41,7 +49,7 @@ class Site(Launcher):
         if service == "api":
             upstream = ",".join(f"10.87.2.{number}:9100" for number in self.cluster.nodes)
             words = ["feed", "--state-file", "feed.state", "--trading-api", "trading.toml", "--upstream", upstream]
-        self.start(service, self.binary, *words, "--end-with-parent")
+        self.start(service, *self.gateway_host, self.binary, *words, "--end-with-parent")
 
     def restart(self, service):
         self.stop_cleanly(service)
@@ -88,8 +96,11 @@ class Site(Launcher):
             with suppress(ProcessLookupError):
                 os.kill(process["pid"], signal.SIGKILL)
         self.kill("fix")
-        listeners = Path("/proc/net/tcp")
-        self.wait("the translator's port", lambda: f":{FIX_PORT:04X} 00000000:0000 0A" not in listeners.read_text())
+        self.wait("the translator's port", lambda: not self.listeners(FIX_PORT))
+
+    def listeners(self, port):
+        """The lines of `ss` for the sockets that listen on a port of the services' host."""
+        return self.run(*self.gateway_host, "ss", "-Hltnp", f"sport = :{port}")
 
     def delete_translator_state(self):
         shutil.rmtree(self.directory / "fix.state.d")

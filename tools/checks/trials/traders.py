@@ -155,14 +155,17 @@ class Trader(threading.Thread):
         return request, ouch50.replace(ref, self.ref, total, price, client_order_id=f"{self.ref}")
 
     def trade(self):
-        """Sends a burst of requests, and resends those that may be lost until all were processed."""
+        """Sends a burst of random requests."""
         requests = []
         for _ in range(self.random.choice(self.bursts)):
             changeable = [ref for ref, order in self.live.items() if not order["is_changed"]]
             changes = changeable and self.random.random() < CHANGES
             requests.append(self.change(self.random.choice(changeable)) if changes else self.enter())
         # A change may get no response, but the response to an order follows everything that was sent before it.
-        requests.append(self.enter())
+        self.exchange([*requests, self.enter()])
+
+    def exchange(self, requests):
+        """Sends requests, and resends those that may be lost until all were processed. The last must be the newest order."""
         last = self.ref
         while last not in self.acknowledged:
             try:
@@ -244,13 +247,13 @@ class Trader(threading.Thread):
             self.session = None
             self.history.note("lost", user=self.user)
 
-    def read_again(self):
-        """Rereads the whole stream from the venue. All clients must have stopped trading."""
+    def read_again(self, first=1):
+        """Rereads the stream from the venue, from the message `first` to the end."""
         self.leave()
-        last, self.next_number = self.next_number, 1
+        last, self.next_number = self.next_number, first
         while self.session is None:
             try:
-                self.session = Session(self.addresses[self.at], self.user, self.password, 1)
+                self.session = Session(self.addresses[self.at], self.user, self.password, first)
             except Lost:
                 self.at = (self.at + 1) % len(self.addresses)
         # The response to this query is the last message. A resting order may have traded after this client disconnected.

@@ -5,23 +5,27 @@ PACKAGE is `net/python` of the earlier release. It needs ccxt, and root like tri
 
 After each of STEPS, all processes must run the expected binary, the wallet must pay out, and every client must get new fills and
 find its earlier orders and fills unchanged. No step may disconnect a client of the gateway or the translator by itself.
+An order rule of the earlier release must stay in force, with its state.
 At the end, the orders, fills and transfers must be those of every node's export.
 """
 
+import csv
+import filecmp
 import json
 import sys
 import time
 from contextlib import closing
+from itertools import product
 
 from checker import check
 from nodes import DROP_COPY_USER
 from sites import GATEWAY, main
 from upgrade.checker import check_fills, check_orders
 from upgrade.clients import PARKED_PRICE, SYMBOL, CcxtClient, FixClient, OuchClient
+from upgrade.rules import Rules
 from upgrade.site import DOCS, NEW, NODES, PREVIOUS, UpgradeSite, guide
 from upgrade.treasury import Treasury
 
-RULE = "version 2\nstate bought: number = 0 per firm\non trade bought = if is_buy then bought + quantity else bought\n"
 PACKAGE = DOCS.parent / "net/python"
 CUSTOMERS = {101: "ANN", 102: "BEN"}
 #: For each client, after each step.
@@ -38,6 +42,7 @@ class Trial(UpgradeSite):
         self.clients = {}
         #: By user, the logons that the steps have caused on purpose.
         self.logons = {}
+        self.rules = None
 
     def add(self, client):
         self.clients[client.user] = client
@@ -74,6 +79,7 @@ class Trial(UpgradeSite):
     def verify(self, binary):
         self.trade()
         self.treasury.settle()
+        self.rules.check()
         self.check_release(binary)
         shown = self.admin("show", "instrument", SYMBOL)
         check("price band" in shown and "drift limits" in shown, f"the pair is not protected: {shown}")
@@ -84,7 +90,8 @@ class Trial(UpgradeSite):
         logons = {user: self.clients[user].logons for user in self.logons}
         check(logons == self.logons, f"a client was disconnected: the logons are {logons}, not {self.logons}")
 
-    def finish(self):
+    def stop_trading(self):
+        """Lets every client read all that it has missed, and stops the nodes."""
         clients = self.clients.values()
         for client in clients:
             with client.lock:
@@ -102,15 +109,28 @@ class Trial(UpgradeSite):
         self.cluster.await_converged()
         for number in self.cluster.nodes:
             self.cluster.stop(number)
-        for number in self.cluster.nodes:
-            executions = self.rows(number, "executions")
-            check_fills(clients, executions)
-            check_orders(clients, self.rows(number, "orders"))
-            transfers = self.treasury.check(self.cluster.export(number, "ledger"))
+
+    def finish(self):
+        self.stop_trading()
+        clients = [*self.clients.values(), *([self.rules.client] if self.rules else [])]
+        first, *others = self.cluster.nodes
+        tables = {table: self.cluster.export(first, table) for table in ["executions", "orders", "ledger"]}
+        check_fills(clients, read_rows(tables["executions"]))
+        check_orders(clients, read_rows(tables["orders"]))
+        transfers = self.treasury.check(tables["ledger"])
+        for number, table in product(others, tables):
+            path = self.cluster.export(number, table)
+            check(filecmp.cmp(path, tables[table], shallow=False), f"{path} differs from {tables[table]}")
+            path.unlink()
         for broker in filter(lambda client: client.customers, self.of_kind(FixClient)):
-            firms = {row["firm"] for row in executions if row["user"] == broker.user}
+            firms = {fill.firm for fill in broker.executions.values()}
             check(firms == set(broker.customers), f"the broker has traded for {firms}")
-        return f"{sum(len(it.order_ids) for it in clients)} orders, {len(executions)} fills, {transfers}"
+        return f"{sum(len(it.order_ids) for it in clients)} orders, {sum(len(it.executions) for it in clients)} fills, {transfers}"
+
+
+def read_rows(path):
+    with open(path, newline="") as file:
+        yield from csv.DictReader(file)
 
 
 def open_the_venue(trial):
@@ -128,6 +148,7 @@ def open_the_venue(trial):
         trial.await_logon(user)
     for user, firm in [("BOT1", "ALFA"), ("BOT2", "BETA")]:
         trial.add(CcxtClient(trial.issue_key(user, "--firm", firm), firm, seed))
+    trial.rules = Rules(trial, GATEWAY)
     trial.wait("parked orders", lambda: all(len(client.parked) >= 4 for client in trial.of_kind(FixClient, CcxtClient)))
     trial.roll()
 
@@ -202,11 +223,26 @@ def replace_the_wallet_and_a_key(trial):
         bot.use(trial.issue_key("BOT1"))
 
 
-def deploy_a_rule_and_fail_over(trial):
-    for name in sorted({"rules", "rules_2"} - trial.active_features()):
-        trial.at_leader("feature", "activate", f"{name}=on", "--yes")
-    (trial.directory / "bought.rule").write_text(RULE)
-    trial.at_leader("rule", "deploy", "bought.rule", "--yes")
+def change_the_rule(trial):
+    trial.rules.change_step()
+
+
+def issue_a_read_only_key(trial):
+    """It must see what its firm's other key has done under both releases."""
+    bot, auditor = trial.clients["BOT2"], CcxtClient(trial.issue_key("AUDIT", "--firm", "BETA", "--read-only"), "BETA", trial.seed)
+    with bot.lock:
+        bot.note_fills(bot.list_all(bot.api.fetch_my_trades))
+        orders, fills = set(bot.names), set(bot.executions)
+        listed = {order["id"] for order in auditor.list_all(auditor.api.fetch_orders)}
+        check(listed == orders, f"the read-only key lists other orders than its firm has entered: {listed ^ orders}")
+        # Resting orders keep trading, so there may be newer fills.
+        listed = set(bot.note_fills(auditor.list_all(auditor.api.fetch_my_trades)))
+        check(listed >= fills, f"the read-only key does not list the fills {fills - listed}")
+
+
+def name_the_rules_and_fail_over(trial):
+    trial.rules.add_named_rules()
+    trial.rules.set_ceiling()
     with trial.leader_killed():
         trial.trade()
     trial.wait("the killed node", lambda: all(trial.cluster.view(number) for number in trial.cluster.nodes))
@@ -257,13 +293,15 @@ STEPS = [
     (add_a_broker, PREVIOUS),
     (upgrade, NEW),
     (upgrade_the_wallet, NEW),
+    (change_the_rule, NEW),
     (roll_back, PREVIOUS),
     (roll_back_the_wallet, PREVIOUS),
     (upgrade, NEW),
     (activate_the_correction, NEW),
     (drain_the_first_translator, NEW),
     (replace_the_wallet_and_a_key, NEW),
-    (deploy_a_rule_and_fail_over, NEW),
+    (issue_a_read_only_key, NEW),
+    (name_the_rules_and_fail_over, NEW),
     (fill_the_oldest_orders, NEW),
     (lose_the_translators_state, NEW),
 ]

@@ -23,14 +23,15 @@ SYMBOL, MARKET = "BTC-USD", "BTC/USD"
 TICK, LOT = Decimal("0.01"), Decimal("0.00001")
 PRICES = [99_990, 100_000, 100_010]
 PARKED_PRICE = 100_500
-#: Odd, so that parked orders have both short and long ids.
-PARKED_EVERY = 5
 #: An audit asks for this many single orders.
 SAMPLE = 20
 API = "http://127.0.0.1:9181"
 
 
 class Client:
+    #: Odd, so that parked orders have both short and long ids.
+    parked_every = 5
+
     def prepare(self, firm):
         self.firm = firm
         self.order_ids, self.executions = Facts(f"{self.user}: the id of order"), Facts(f"{self.user}: fill")
@@ -42,7 +43,7 @@ class Client:
     def new_order(self, number):
         """Returns the client order id, side, quantity, price and time in force. Every second id is too long for OUCH."""
         name = f"{self.user}-{'a-long-name-' * (number % 2)}{number}"
-        if number % PARKED_EVERY == 0:
+        if number % self.parked_every == 0:
             return name, "sell", 100 * LOT, PARKED_PRICE, "GTC"
         choose = self.random.choice
         return name, choose(["buy", "sell"]), choose([100, 200]) * LOT, choose(PRICES), choose(["GTC", "GTC", "IOC"])
@@ -107,9 +108,9 @@ class FixClient(Client, FixTrader):
     #: BodyLength, PossDupFlag, SendingTime and OrigSendingTime.
     RESEND_TAGS = (9, 43, 52, 122)
 
-    def __init__(self, user, firm, seed, customers=()):
+    def __init__(self, user, firm, seed, customers=(), host="127.0.0.1"):
         """A broker has `customers`."""
-        super().__init__(user, PASSWORD, ("127.0.0.1", FIX_PORT), SYMBOL, seed)
+        super().__init__(user, PASSWORD, (host, FIX_PORT), SYMBOL, seed)
         self.prepare(firm)
         self.customers = customers
         self.reports = Facts(f"{user}: report")
@@ -143,7 +144,7 @@ class FixClient(Client, FixTrader):
         check(message[35] not in ("9", "B"), f"{self.user} got a cancel reject or News: {message}")
         if message[35] == "8":
             key = (self.resets, int(message[34]))
-            self.reports.note(key, {tag: value for tag, value in message.items() if tag not in self.RESEND_TAGS})
+            self.reports.note(key, "|".join(f"{tag}={message[tag]}" for tag in sorted(message) if tag not in self.RESEND_TAGS))
             self.awaited.discard(key)
         return super()._handle(message)
 
@@ -195,13 +196,16 @@ class CcxtClient(Client, threading.Thread):
 
     def run(self):
         try:
-            # A key may have 1,000 open orders. The pause grows, so that a slow run stays below that.
-            while not self.stopping.wait(0.3 + len(self.orders) / 400):
+            while not self.stopping.wait(self.pause()):
                 with self.lock:
                     if self.is_trading:
                         self.trade()
         except Exception as failure:    # the trial raises it
             self.failure = failure
+
+    def pause(self):
+        """A key may have 1,000 open orders. The seconds between two orders grow, so that a slow run stays below that."""
+        return 0.3 + len(self.orders) / 400
 
     def call(self, method, *arguments, **options):
         """Retries as docs/how-to/trading-api.md does."""

@@ -1,6 +1,5 @@
 """A site as the earlier release's `init` writes it: three voters, a standby, a gateway, the FIX translator and the feed."""
 
-import csv
 import json
 import os
 import re
@@ -40,8 +39,9 @@ class UpgradeSite(Site):
 
     def select(self, binary):
         """Points the services and the operator's `lockstep` at a binary."""
-        SELECTED.unlink(missing_ok=True)
-        SELECTED.symlink_to(binary)
+        link = SELECTED.with_suffix(".next")
+        link.symlink_to(binary)
+        link.replace(SELECTED)
 
     def release(self):
         """The selected binary's version, without `-dev`."""
@@ -66,11 +66,13 @@ class UpgradeSite(Site):
         self.spawn("api")
 
     def shell(self, scripts):
-        """Runs the scripts at once, each in its directory. All must succeed."""
+        """Runs the scripts at once, each in its directory and on its host. All must succeed."""
         environment = os.environ | {"PATH": f"{RELEASES}:{os.environ['PATH']}"}
-        commands = {directory: subprocess.Popen(["timeout", str(COMMAND_SECONDS_MAX), "sh", "-exc", script], cwd=directory,
-                                                env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-                                                stderr=subprocess.STDOUT, text=True)
+        hosts = {node.directory: self.network.inside(node.host) for node in self.cluster.nodes.values()}
+        hosts[self.directory] = self.gateway_host
+        commands = {directory: subprocess.Popen([*hosts[directory], "timeout", str(COMMAND_SECONDS_MAX), "sh", "-exc", script],
+                                                cwd=directory, env=environment, stdin=subprocess.DEVNULL,
+                                                stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
                     for directory, script in scripts.items()}
         try:
             for directory, command in commands.items():
@@ -98,8 +100,10 @@ class UpgradeSite(Site):
 
     def gateway_pids(self):
         """After a handover, the gateway is no child of this process."""
-        listeners = subprocess.check_output(["ss", "-Hltnp", f"sport = :{GATEWAY[1]}"], text=True)
-        return {int(pid) for pid in re.findall(r"pid=(\d+)", listeners)}
+        return self.listening_pids(GATEWAY[1])
+
+    def listening_pids(self, port):
+        return {int(pid) for pid in re.findall(r"pid=(\d+)", self.listeners(port))}
 
     def check_release(self, binary):
         """Every process that accepts connections must execute `binary`."""
@@ -119,11 +123,6 @@ class UpgradeSite(Site):
     def gateway_releases(self):
         view = self.cluster.view(self.cluster.leader()) or {}
         return [it.get("release") for it in view.get("gateway_releases", [])]
-
-    def rows(self, number, table):
-        """A table of the export of a stopped node."""
-        with open(self.cluster.export(number, table)) as file:
-            return list(csv.DictReader(file))
 
     def close(self):
         for pid in self.gateway_pids():

@@ -221,6 +221,7 @@ fn monitoring(sh: &Shell) -> Result<()> {
 fn trials(sh: &Shell) -> Result<()> {
     cmd!(sh, "python3 tools/checks/trials/checker_test.py").run()?;
     cmd!(sh, "python3 tools/checks/trials/ledger_test.py").run()?;
+    cmd!(sh, "python3 tools/checks/trials/levels_test.py").run()?;
     cmd!(sh, "python3 tools/checks/trials/client_checker_test.py").run()?;
     ["stop_and_start", "changing_variables", "wallet", "wallet_on_disk", CLIENT_TRIAL]
         .into_iter()

@@ -88,6 +88,8 @@ const PARTS: &[Part] = &[
         Alone, Plain(upgrade::nightly)),
     part("distance", "upgrades, site switches, a promotion and a fail-back with the standby 150 ms away",
         Alone, Plain(upgrade::distance)),
+    part("deployment", "the whole product runs for an hour as it is deployed, through faults, with a roll every minute",
+        Alone, Plain(deployment)),
     part("trading-load", "measures the trading API with 2,000 keys, and with a million fills",
         Alone, Plain(|sh| run_interop(sh, &interop_python(sh)?, "trading_load", &[]))),
     part("trading-attack", "measures the latency of orders while clients without a key flood the trading API",
@@ -331,6 +333,15 @@ fn scale(sh: &Shell) -> Result<()> {
     let seed = fresh_seed()?.to_string();
     let command = cmd!(sh, "timeout 1800 python3 tools/checks/trials/scale_trial.py {lockstep} {output} --seed {seed}");
     Transcript::of(command)?.check_skips(&[])
+}
+
+fn deployment(sh: &Shell) -> Result<()> {
+    let python = interop_python(sh)?;
+    let lockstep = release_binary(sh)?;
+    let output = target_dir(sh).join("trials/deployment");
+    let seed = fresh_seed()?.to_string();
+    let script = "tools/checks/trials/deployment_trial.py";
+    Transcript::of(cmd!(sh, "timeout 90m {python} {script} {lockstep} {output} --seed {seed}"))?.check_skips(&[])
 }
 
 fn pauses(sh: &Shell) -> Result<()> {

@@ -237,6 +237,8 @@ def report_growth(trial):
 def run(arguments):
     # The clients' records have no cycles, and a collection of millions of them would pause all clients.
     gc.disable()
+    # A client that waits for each response would otherwise wait 5 ms for another thread after every system call.
+    sys.setswitchinterval(0.0005)
     with closing(Trial(arguments)) as trial:
         trial.open()
         for event in trial.random.sample(FAULTS, len(FAULTS)):

@@ -86,7 +86,8 @@ class SteadyCcxtClient(CcxtClient):
         self.api.validateServerSsl = str(certificate)
 
     def pause(self):
-        return 0.05
+        """The history must outgrow the API's cache of 32 MiB before the levels are compared."""
+        return 0.01
 
     def sample(self):
         """The API recognises the retries of only its last 10,000 orders."""

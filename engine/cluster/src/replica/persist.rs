@@ -162,8 +162,11 @@ impl<D: Driver> Replica<D> {
             || membership.is_voter(self.node) && !self.knows_all_voters(&stored.journals)
     }
 
+    /// A voter that is leaving counts only in the quorum of the old voters, so it need not know the new ones.
     fn knows_all_voters(&self, journals: &PeerJournals) -> bool {
-        let mut voters = self.log.raft.membership().voters.iter();
-        voters.all(|voter| voter == self.node || journals.get(voter.0).is_some())
+        let membership = self.log.raft.membership();
+        let is_leaving = membership.leaving_voters.contains(self.node) && !membership.voters.contains(self.node);
+        let voters = if is_leaving { membership.leaving_voters } else { membership.voters };
+        voters.iter().all(|voter| voter == self.node || journals.get(voter.0).is_some())
     }
 }

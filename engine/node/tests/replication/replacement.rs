@@ -1,13 +1,15 @@
 //! `cluster replace`, `add` and `remove`: membership changes while clients trade.
 
 use crate::support::environment::formatted;
-use crate::support::harness::Cluster;
+use crate::support::harness::{Cluster, host_ip};
+use crate::support::leadership::switch_to;
 use crate::support::membership::{add_standby, members, repeat_until, step, trade_until};
 use crate::support::snapshots::stop_with_snapshot;
-use lockstep_admin_api::protocol::{AddNode, ChangeState, Command, RemoveNode, ReplaceNode};
+use lockstep_admin_api::protocol::{AddNode, ChangeState, Command, Outcome, RemoveNode, ReplaceNode};
 use lockstep_config::{AgentName, JOURNAL_DIRECTORY};
 use lockstep_journal::archive::{Archive, ArchiveKind};
 use lockstep_journal::storage::{MemoryStorage, Storage};
+use lockstep_net::Link;
 use lockstep_runtime::fatal::ExitCode;
 use std::time::Duration;
 
@@ -318,6 +320,29 @@ fn learner_gets_no_vote_if_that_could_lose_quorum() {
     cluster.run_for(Duration::from_millis(100));
     trade_until(&mut cluster, &mut clients, &mut trades, &request, ChangeState::Done);
     cluster.await_convergence();
+}
+
+/// Regression: a firewall let a standby reach only the leader. In a site switch, the followers stopped counting because
+/// they had never connected to the new voter. The joint configuration then had no quorum, and could never end.
+#[test]
+fn site_switch_completes_although_the_followers_never_reached_the_standby() {
+    let mut cluster = Cluster::new();
+    let leader = cluster.await_leader();
+    let followers = [1, 2].map(|offset| host_ip(cluster.nodes[(leader + offset) % 3].id));
+    cluster.network.partition(&followers, &[host_ip(4)]);
+    repeat_until(&mut cluster, leader, &add_standby(Some(4)), ChangeState::AwaitingNode);
+    cluster.add(4, &[1, 2, 3, 4]);
+    repeat_until(&mut cluster, leader, &add_standby(Some(4)), ChangeState::Done);
+    // The followers check their health before they have stored the batch that ends the joint configuration.
+    for follower in followers {
+        let link = Link { delay: Duration::from_millis(20), ..Link::default() };
+        cluster.network.set_link(follower, host_ip(cluster.nodes[leader].id), link);
+    }
+    let outcome = cluster.command(leader, switch_to(4));
+    assert!(matches!(outcome, Outcome::Ok(_)), "{outcome:?}");
+    cluster.run("the standby to lead", |cluster| cluster.leader() == Some(3));
+    let mut clients = cluster.log_in(Default::default());
+    cluster.trade(&mut clients, 1);
 }
 
 /// Regression: a leader that had restarted no longer knew the index of the newest membership, so it gave a vote to a

@@ -253,6 +253,14 @@ impl HealthMonitor {
         self.is_start_stored
     }
 
+    /// Whether this node and `peer` have stored each other's journal id. A voter does not count while it lacks that of
+    /// another. A peer that has stored this node's incarnation has also stored its journal id.
+    fn has_reached(&self, peer: NodeId, journals: &PeerJournals) -> bool {
+        let mut reports = self.last_reports.iter();
+        journals.get(peer.0).is_some()
+            && reports.any(|(node, report, _)| *node == peer && report.known_start == self.start)
+    }
+
     /// Sends the next reports immediately, so that peers learn that their incarnations are stored.
     pub fn report_soon(&mut self) {
         self.position_sent_ns = 0;
@@ -427,10 +435,7 @@ impl HealthMonitor {
                 // Standbys may become voters together.
                 let voters = members.voters.iter().chain(members.standbys.iter());
                 let voters = voters.filter(|node| *node != self.node);
-                // A voter does not count while it lacks the journal id of another, so each must have stored the other.
-                let voters = voters.filter(|voter| {
-                    journals.get(voter.0).is_none() || !self.peer_reports.is_start_stored_by(*voter, self.start)
-                });
+                let voters = voters.filter(|voter| !self.has_reached(*voter, journals));
                 for (slot, voter) in unreached.iter_mut().zip(voters) {
                     *slot = voter.0;
                 }

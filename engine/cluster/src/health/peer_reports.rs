@@ -336,13 +336,11 @@ impl PeerReports {
     /// detect a rollback of this node's disk. A standby counts itself too: it is in no quorum that a rollback could
     /// weaken, and must not stay unhealthy because the voters have lost theirs.
     pub fn is_start_stored_by_quorum(&self, voters: &[NodeId], start: u64) -> bool {
-        voters.iter().filter(|voter| self.is_start_stored_by(**voter, start)).count() + 1 > voters.len() / 2
-    }
-
-    /// Whether the peer `node` has stored the incarnation `start`, and with it this node's journal id.
-    pub fn is_start_stored_by(&self, node: NodeId, start: u64) -> bool {
-        let other = self.peers.iter().find(|other| other.node == node);
-        other.and_then(|other| other.position).is_some_and(|position| position.known_start == start)
+        let has_stored = |other: &&PeerReport| {
+            let position = other.position.filter(|position| position.known_start == start);
+            voters.contains(&other.node) && position.is_some()
+        };
+        self.peers.iter().filter(has_stored).count() + 1 > voters.len() / 2
     }
 
     /// Whether any peer has stored the incarnation `start`.

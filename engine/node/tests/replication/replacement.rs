@@ -322,6 +322,19 @@ fn learner_gets_no_vote_if_that_could_lose_quorum() {
     cluster.await_convergence();
 }
 
+/// The standby has reached the missing voter earlier, so both would count.
+#[test]
+fn standby_gets_a_vote_while_a_voter_that_it_has_reached_is_down() {
+    let mut cluster = Cluster::of(&[1, 2, 3, 4], |config| config.cluster.standbys = vec![4]);
+    let leader = cluster.await_leader();
+    cluster.run_for(Duration::from_millis(300));
+    cluster.nodes[(leader + 1) % 3].running = None;
+    cluster.run_for(Duration::from_millis(500));
+    repeat_until(&mut cluster, leader, &Command::AddNode(AddNode { node: Some(4), standby: false }), ChangeState::Done);
+    let mut clients = cluster.log_in(Default::default());
+    cluster.trade(&mut clients, 1);
+}
+
 /// Regression: a firewall let a standby reach only the leader. In a site switch, the followers stopped counting because
 /// they had never connected to the new voter. The joint configuration then had no quorum, and could never end.
 #[test]

@@ -56,7 +56,7 @@ impl RaftChecker {
 
     /// State machine safety: all nodes commit the same batch at an index. `leader_term`: of the leader that the node
     /// follows.
-    fn check_committed(
+    pub fn check_committed(
         &mut self,
         (at, history): (usize, u32),
         batch: LogTail,

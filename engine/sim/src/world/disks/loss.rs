@@ -304,7 +304,11 @@ impl World {
         let old = || self.raft.ancestors(log.last()).filter(|batch| loss.was_committed(batch) || loss.has_copy(batch));
         let kept = old().find(|batch| loss.was_committed(batch)).map_or(0, |batch| batch.index);
         let end = old().next().unwrap_or(LogTail::EMPTY).position;
-        self.judge(kept as usize, end)
+        let committed = log.committed();
+        self.judge(kept as usize, end)?;
+        // The Raft checker ignores commits while the verdict is pending, and an outage may precede the next commit.
+        let machine = &self.machines[leader];
+        self.raft.check_committed((leader, machine.history), committed, machine.hard_state().term)
     }
 
     /// Compares the log of a single node, which has recovered up to batch `index`, with what was committed.

@@ -5,7 +5,7 @@ It needs the prerequisites of upgrade_trial.py, ethtool, openssl and curl.
 
 Every event begins at about the moment of a roll. FAULTS come first, and each ends a process. ROUTINE fills the other minutes and ends
 none, so that a leak adds up. After each event, every client must get fills, the wallet must pay out, the rules must be in force,
-and the order path must be bypassed. Only the loss of its own server or of all voters may disconnect a client.
+and the order path must return to kernel bypass. An event must name each OUCH or FIX client that it may disconnect.
 At the end, the orders, fills and transfers must be those of every node's export.
 """
 
@@ -33,6 +33,7 @@ from upgrade_trial import FILLS_MIN, PACKAGE, read_rows
 ROLL_SECONDS = 60
 #: An event begins this long before or after a roll, at most.
 OFFSET_SECONDS_MAX = 0.3
+LOOK_UP_SECONDS = 3
 OUCH_USER, FIX_USER, KEY, HOSTILE_USER = "DAVE", "ALICE", "BOT1", "EVE"
 HOSTILE_FIRM_ID, HOSTILE_FIRM = 104, "EVIL"
 #: The retained days, the log buffers and the resend buffer must fill in the first third of the samples.
@@ -46,7 +47,7 @@ class Calendar(threading.Thread):
         super().__init__(daemon=True)
         self.trial, self.date, self.rolls = trial, trial.date(), 0
         self.stopping, self.failure = threading.Event(), None
-        self.began = time.monotonic()
+        self.began, self.random = time.monotonic(), random.Random(trial.seed)
 
     def seconds_to_roll(self):
         return -(time.monotonic() - self.began) % ROLL_SECONDS
@@ -62,7 +63,7 @@ class Calendar(threading.Thread):
 
     def try_roll(self):
         """A fault can hide the outcome of the command, so only the venue's date counts."""
-        node = random.choice(list(self.trial.cluster.nodes.values()))
+        node = self.random.choice(list(self.trial.cluster.nodes.values()))
         admin, date = [self.trial.binary, "admin", "--config", node.config, "--timeout", "5s"], f"{self.date:%Y%m%d}"
         self.trial.attempt(*admin, "--yes", "open-day", "--far-ahead", "--date", date)
         return f'"date":{date}' in self.trial.attempt(*admin, "--json", "show", "day").stdout.replace(" ", "")
@@ -111,7 +112,10 @@ class Trial(Deployment):
 
     def perform(self, event):
         offset = self.random.uniform(-OFFSET_SECONDS_MAX, OFFSET_SECONDS_MAX)
-        time.sleep((self.calendar.seconds_to_roll() + offset) % ROLL_SECONDS)
+        begin_at = time.monotonic() + (self.calendar.seconds_to_roll() + offset - LOOK_UP_SECONDS) % ROLL_SECONDS + LOOK_UP_SECONDS
+        time.sleep(max(0, begin_at - LOOK_UP_SECONDS - time.monotonic()))
+        self.look_up_processes()
+        time.sleep(max(0, begin_at - time.monotonic()))
         client = self.clients[OUCH_USER]
         client.longest_wait = 0
         event(self)
@@ -126,21 +130,16 @@ class Trial(Deployment):
         self.raise_failures()
         print(f"day {self.calendar.rolls:3} {event.__name__}: {OUCH_USER} has waited for at most {waited * 1e3:.0f} ms", flush=True)
 
-    def a_follower(self):
-        leader = self.cluster.leader()
-        return self.random.choice([number for number in VOTERS if number != leader])
-
 
 def kill_the_leader(trial):
-    leader = trial.cluster.leader()
-    trial.crash_nodes(leader)
+    trial.crash_nodes(trial.leader)
     trial.check_service()
-    trial.cluster.start(leader)
+    trial.cluster.start(trial.leader)
 
 
 def kill_a_follower(trial):
     """It misses a roll."""
-    follower = trial.a_follower()
+    follower = trial.random.choice([number for number in VOTERS if number != trial.leader])
     trial.crash_nodes(follower)
     trial.check_service()
     trial.await_roll()
@@ -155,10 +154,12 @@ def kill_all_voters(trial):
 
 
 def kill_the_standby_and_the_wallet(trial):
-    trial.crash_nodes(STANDBY)
-    trial.trade()
-    trial.cluster.start(STANDBY)
-    trial.treasury.run_wallet(PACKAGE)
+    with trial.treasury.lock:
+        trial.crash([trial.serving["wallet"]])
+        trial.crash_nodes(STANDBY)
+        trial.trade()
+        trial.cluster.start(STANDBY)
+        trial.treasury.run_wallet(PACKAGE)
 
 
 def kill_the_gateway(trial):
@@ -188,9 +189,8 @@ def change_the_rules(trial):
 
 
 def transfer_the_leadership(trial):
-    leader = trial.cluster.leader()
-    successor = VOTERS[leader % len(VOTERS)]
-    trial.at_leader("cluster", "transfer", str(successor))
+    successor = VOTERS[trial.leader % len(VOTERS)]
+    trial.cluster.run(trial.leader, "cluster", "transfer", str(successor))
     check(trial.cluster.leader() == successor, f"node {successor} does not lead")
 
 
@@ -243,7 +243,8 @@ def run(arguments):
         trial.open()
         for event in trial.random.sample(FAULTS, len(FAULTS)):
             trial.perform(event)
-        pids, samples = trial.pids(), []
+        pids, samples, attacks = trial.pids(), [], trial.clients[HOSTILE_USER].attacks
+        attacks.clear()
         for count, event in enumerate(cycle(ROUTINE)):
             if count >= len(ROUTINE) and trial.calendar.rolls >= arguments.minutes:
                 break
@@ -253,9 +254,8 @@ def run(arguments):
         check(trial.pids() == pids, f"a process has restarted: {pids}, then {trial.pids()}")
         trial.calendar.stopping.set()
         trial.calendar.join()
-        attacks = trial.clients[HOSTILE_USER].attacks
-        check(all(attacks[it.__name__] for it in ATTACKS), f"not every attack has reached its target: {attacks}")
-        report(f"attacks: {dict(attacks)}")
+        check(all(attacks[it.__name__] >= len(samples) / 2 for it in ATTACKS), f"too few attacks have reached their targets: {attacks}")
+        report(f"attacks beside {len(samples)} routine events: {dict(attacks)}")
         counts = trial.finish()
         archived = report_growth(trial)
         for line in levels.describe(samples):

@@ -33,6 +33,7 @@ CHANGES = 0.35
 # After this timeout a request is resent over a new connection.
 RESPONSE_SECONDS_MAX = 5
 CONNECT_SECONDS_MAX = 0.5
+LOGIN_SECONDS_MAX = 120
 
 
 class History:
@@ -191,7 +192,7 @@ class Trader(threading.Thread):
 
     def log_in(self):
         """Finds the leader, and receives all messages missed since the last connection."""
-        until = time.monotonic() + 120
+        until = time.monotonic() + LOGIN_SECONDS_MAX
         while True:
             try:
                 self.session = Session(self.addresses[self.at], self.user, self.password,
@@ -250,21 +251,23 @@ class Trader(threading.Thread):
     def read_again(self, first=1):
         """Rereads the stream from the venue, from the message `first` to the end."""
         self.leave()
-        last, self.next_number = self.next_number, first
+        until = time.monotonic() + LOGIN_SECONDS_MAX
         while self.session is None:
             try:
                 self.session = Session(self.addresses[self.at], self.user, self.password, first)
-            except Lost:
+            except Lost as why:
                 self.at = (self.at + 1) % len(self.addresses)
+                assert time.monotonic() < until, f"{self.user} cannot read from message {first}: {why}"
+                time.sleep(0.01)
         # The response to this query is the last message. A resting order may have traded after this client disconnected.
         self.session.request(ouch50.encode("Q"))
-        is_last = False
+        last, number, is_last = self.next_number, first, False
         while not is_last:
             packet = self.session.packet(self.response_seconds_max)
             assert packet is not None, f"{self.user}: the stream ends before {last}"
             if packet[0] == "S":
-                self.history.note("again", user=self.user, number=self.next_number,
-                                  message=packet[1].hex())
-                self.next_number += 1
-                is_last = self.next_number > last and ouch50.decode(packet[1]).kind == "Q"
+                self.history.note("again", user=self.user, number=number, message=packet[1].hex())
+                number += 1
+                is_last = number > last and ouch50.decode(packet[1]).kind == "Q"
+        self.next_number = number
         self.leave()

@@ -41,7 +41,7 @@ class SteadyOuchClient(OuchClient):
 
     def note(self, event, number=None, message=None, **fields):
         super().note(event, number, message, **fields)
-        if event == "receive" and message.startswith(b"S".hex()):
+        if message and message.startswith(b"S".hex()) and (not self.days or number > self.days[-1][0]):
             self.days.append((number, self.ref))
             self.forget_trimmed_days()
 

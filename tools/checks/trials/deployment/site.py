@@ -114,16 +114,20 @@ class Deployment(distance_trial.Trial):
             check(select.select([descriptor], [], [], self.seconds_max)[0], f"one of the processes {pids} has not exited")
             os.close(descriptor)
 
+    def look_up_processes(self):
+        """This takes too long to be a part of a fault that is to come at a given moment."""
+        self.leader, self.serving = self.cluster.leader(), self.pids()
+
     def crash_nodes(self, *numbers):
         """After an upgrade, a node has a supervisor, which would start it again."""
         supervisors = {self.cluster.nodes[number].process.pid for number in numbers}
-        self.crash([*supervisors, *{self.node_pid(number) for number in numbers} - supervisors])
+        self.crash([*supervisors, *{self.serving[f"node-{number}"] for number in numbers} - supervisors])
         for number in numbers:
             self.cluster.nodes[number].process.wait()
 
     def crash_service(self, service):
         started = {self.processes[service].pid} if self.runs(service) else set()
-        self.crash(started | self.listening_pids(SERVICE_PORTS[service]))
+        self.crash(started | {self.serving[service]})
         self.processes[service].wait()
         self.spawn(service)
 
@@ -145,7 +149,9 @@ class Deployment(distance_trial.Trial):
         bypassed = {end: {link for link, counts in kernel_bytes(self, *end).items() if counts == before[end].get(link)} for end in ends}
         parts = {f"the links of node {voter}": {peer.partition(":")[0] for _, peer in bypassed[voter, PEER_PORT]}
                  >= {f"10.87.2.{other}" for other in VOTERS if other != voter} for voter in VOTERS}
-        parts["the gateway's links"] = bypassed[leader, PORT] & {(peer, own) for own, peer in bypassed[GATEWAY_HOST, PORT]}
+        # Each client has a link, and the hostile client's floods make its link fall back.
+        links = bypassed[leader, PORT] & {(peer, own) for own, peer in bypassed[GATEWAY_HOST, PORT]}
+        parts["the gateway's links"] = len(links) >= len(self.clients) - 1
         parts["the client's connection"] = client in {peer for _, peer in bypassed[GATEWAY_HOST, GATEWAY[1]]}
         return [name for name, is_bypassed in parts.items() if not is_bypassed]
 

@@ -1,7 +1,7 @@
 """Order rules whose state the trial knows by itself, and a firm whose orders show that state.
 
 The rules see every order, but reject only those of that firm. `ticket` accepts only one quantity, which grows by a step with each
-accepted order. `ceiling` rejects prices above a field that the operator sets.
+accepted order, and by a lot with each fill. `ceiling` rejects prices above a field that the operator sets.
 """
 
 import re
@@ -11,15 +11,13 @@ from upgrade.clients import LOT, SYMBOL, TICK, OuchClient
 
 FIRM_ID, FIRM, USER = 103, "RULE", "PROBE"
 FIRST_TICKET_LOTS = 100
-#: Within the price band, and below every offer.
-CEILING_TICKS = range(9_800_000, 9_900_000)
+#: A buy at such a price trades with the other clients' offers, but not with their parked ones.
+CEILING_TICKS = range(10_001_000, 10_040_000)
 FAT_FINGER, RESTRICTED = 0x06, 0x22
 
 TICKET = """{header}
 state ticket: number = {first} per firm
-state bought: number = 0 per firm
-on trade bought = if is_buy then bought + quantity else bought
-on day bought = 0
+on trade ticket = ticket + {lot}
 reject restricted if firm == "{firm}" and quantity != ticket
 next ticket = ticket + {step}
 """
@@ -65,7 +63,7 @@ class Rules:
         self.trial.at_leader("rule", "deploy", "next.rule", "--yes")
 
     def deploy_ticket(self, header):
-        self.deploy(TICKET.format(header=header, first=FIRST_TICKET_LOTS * LOT, firm=FIRM, step=self.step * LOT))
+        self.deploy(TICKET.format(header=header, first=FIRST_TICKET_LOTS * LOT, firm=FIRM, step=self.step * LOT, lot=LOT))
 
     def number_in_force(self, *name):
         [number] = re.findall(r"(\d+) +in force", self.trial.at_leader("rule", "show", *name))
@@ -90,11 +88,14 @@ class Rules:
 
     def check(self):
         """Each rule must reject the order just beyond its limit, and accept the one at it."""
+        fills = len(self.client.executions)
         orders = [(self.ticket + 1, self.ceiling, RESTRICTED), *[(self.ticket, self.ceiling + 1, FAT_FINGER)] * self.is_named,
                   (self.ticket, self.ceiling, None)]
         for lots, ticks, expected in orders:
             code = self.client.buy(lots, ticks)
             check(code == expected, f"an order of {lots} lots at {ticks} ticks has the reject code {code}, not {expected}")
-        self.ticket += self.step
-        # The client sends no heartbeats.
+        # The login receives the order's fills. The client must not stay, because it sends no heartbeats.
         self.client.leave()
+        self.client.log_in()
+        self.client.leave()
+        self.ticket += self.step + len(self.client.executions) - fills

@@ -497,6 +497,33 @@ fn a_last_batch_that_is_damaged_on_a_quorum_needs_an_intact_copy() {
     }
 }
 
+/// Regression: the only node that knew of the last batch's commit refused the one intact copy, because its source did
+/// not know of that commit. The two others could elect no leader without it.
+#[test]
+fn a_last_batch_is_repaired_although_only_the_damaged_node_knows_of_its_commit() {
+    for has_restarted in [false, true] {
+        let (mut cluster, mut clients, [leader, follower, third]) = trading(Cluster::new());
+        cluster.run_for(LONG);
+        [leader, third].into_iter().for_each(|at| cluster.nodes[at].hanging_worker = Some("hard-state"));
+        clients[0].order(2, b'B');
+        cluster.run("an acknowledgement", |_| clients[0].poll().iter().filter(|kind| **kind == b'A').count() == 2);
+        cluster.run_for(Duration::from_millis(30));
+        let last = last_batch(&cluster.nodes[leader]);
+        cluster.stop(follower);
+        for at in [leader, third] {
+            lose_power_and_streams(&mut cluster.nodes[at]);
+            cluster.nodes[at].hanging_worker = None;
+        }
+        if has_restarted {
+            cluster.nodes[follower].start();
+            cluster.run_for(Duration::from_millis(30));
+        }
+        [follower, third].into_iter().for_each(|at| lose_power_and_damage(&mut cluster.nodes[at], 0, HEADER));
+        cluster.nodes.iter_mut().for_each(Node::start);
+        assert_eq!(outcome(&mut cluster, &last), (Trading::Continues, true), "{has_restarted}");
+    }
+}
+
 #[test]
 fn a_power_loss_that_damaged_nothing_needs_no_operator_although_a_voter_is_gone() {
     let (mut cluster, _, _) = trading(Cluster::new());

@@ -2,7 +2,7 @@
 
 use super::RepairParts;
 use super::job::{Job, Outcome};
-use lockstep_journal::directory::{HardState, HardStateError, HardStateFile};
+use lockstep_journal::directory::{HardState, HardStateError, HardStateFile, HardStateLoad};
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::recovery::AmbiguousTail;
 use lockstep_journal::repair::{FileName, LogEnd, SegmentCheck, SnapshotCheck, Window};
@@ -119,7 +119,7 @@ impl<S: Storage> StartupRepair<S> {
     /// `judge` gets the peers that have no copy of the log's end, and whether intact batches follow the damage.
     pub fn step(&mut self, judge: &dyn Fn(&[u64], bool) -> Asked) -> Result<RepairProgress, HardStateError> {
         let Some(mut job) = self.job.take() else {
-            return Ok(self.begin_job()?);
+            return self.begin_job();
         };
         let outcome = job.step(&self.parts, &mut self.window);
         let progress = match &outcome {
@@ -240,7 +240,7 @@ impl<S: Storage> StartupRepair<S> {
         true
     }
 
-    fn begin_job(&mut self) -> Result<RepairProgress, StorageError> {
+    fn begin_job(&mut self) -> Result<RepairProgress, HardStateError> {
         if matches!(self.plan, Some(Plan::Done)) && self.advance_tail() {
             return Ok(RepairProgress::Busy);
         }
@@ -273,7 +273,8 @@ impl<S: Storage> StartupRepair<S> {
                 return Ok(RepairProgress::Busy);
             }
         };
-        let check = SegmentCheck::new(&parts.journal, &parts.meta, number, end, window)?;
+        let acknowledged = HardStateLoad::read(&parts.journal, &parts.meta)?.state.acknowledged;
+        let check = SegmentCheck::new(&parts.journal, &parts.meta, number, end, window)?.knowing(acknowledged);
         let mut check = if self.is_last_resort { check.accepting_uncommitted() } else { check };
         if let Missing::Tail(tail) = &self.missing {
             check = check.continuing(tail, self.is_sole_voter);

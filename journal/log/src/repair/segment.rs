@@ -2,7 +2,7 @@
 //!
 //! A fetched batch must verify and continue the log. That alone does not make it the right one: a peer may hold a batch
 //! that was never committed. So it is written only with a proof: the next intact batch of this journal chains to it,
-//! which makes it the very batch that was here, or its source has committed it. The exception is
+//! which makes it the very batch that was here, or its source or this node has committed it. The exception is
 //! [`SegmentCheck::accepting_uncommitted`].
 
 mod patch;
@@ -10,7 +10,7 @@ mod search;
 
 use super::{Check, FileName, NO_COPY, Remote, RepairError, Step, Window, if_exists};
 use crate::batch::{BATCH_HEADER_LENGTH, BatchHeader};
-use crate::directory::{HardState, HardStateFile, JournalMeta};
+use crate::directory::{Acknowledged, HardState, HardStateFile, JournalMeta};
 use crate::primitives::aligned::AlignedBuffer;
 use crate::primitives::bytes::all_zero;
 use crate::primitives::position::{BATCH_LENGTH_MAX, BLOCK_LENGTH};
@@ -52,6 +52,8 @@ pub struct SegmentCheck<S: Storage> {
     /// The current source has no batch after `tail` in this segment.
     is_source_at_gap: bool,
     accepts_uncommitted: bool,
+    /// See [`SegmentCheck::knowing`].
+    acknowledged: Acknowledged,
     continuation: Option<Continuation>,
 }
 
@@ -99,6 +101,7 @@ impl<S: Storage> SegmentCheck<S> {
             next: None,
             is_source_at_gap: false,
             accepts_uncommitted: false,
+            acknowledged: Acknowledged::default(),
             continuation: None,
         })
     }
@@ -120,6 +123,12 @@ impl<S: Storage> SegmentCheck<S> {
     pub fn accepting_uncommitted(self) -> Self {
         assert!(matches!(self.end, LogEnd::Unknown { .. }), "recovery would apply the batch as committed");
         Self { accepts_uncommitted: true, ..self }
+    }
+
+    /// Also takes the batches that this node has stored as committed, up to `acknowledged` and of its term: after a
+    /// power loss, no source may know of that commit. In Raft, a term and an index identify a batch.
+    pub fn knowing(self, acknowledged: Acknowledged) -> Self {
+        Self { acknowledged, ..self }
     }
 
     /// The source's batches up to this index need no other proof.
@@ -255,7 +264,8 @@ impl<S: Storage> SegmentCheck<S> {
                 Ok(Some((header, bytes))) => {
                     self.patches.push(self.offset(header.position), bytes);
                     self.tail = Some(LogTail::after(&header, header.position));
-                    if header.index <= self.trusted_index(remote) {
+                    let is_known = header.term == self.acknowledged.term && header.index <= self.acknowledged.index;
+                    if is_known || header.index <= self.trusted_index(remote) {
                         self.proven = self.cursor();
                     }
                     if let Some(continuation) = &mut self.continuation {

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::archive::{Archive, ArchiveKind};
-use crate::directory::{AcknowledgementPolicy, HardStateLoad, JournalMeta};
+use crate::directory::{Acknowledged, AcknowledgementPolicy, HardStateLoad, JournalMeta};
 use crate::recovery::{CommitMode, RecoveryError, RecoveryOptions, recover};
 use crate::seal::Sealer;
 use crate::storage::{MemoryStorage, StorageFile, WriteMode};
@@ -247,6 +247,22 @@ fn the_last_batch_needs_a_source_that_has_committed_it_and_a_stopped_writer() {
     let step = log.repair(&after_power_loss, 4, stopped(false), &[(&log.storage, 40)]);
     assert_eq!(step, Ok(Step::Repaired));
     assert_ne!(loss_term(&after_power_loss), 0);
+}
+
+/// Regression: after a power loss, only the damaged node knew that its last batch was committed. It refused a peer's
+/// intact copy, and that peer could not learn of the commit, because no election succeeded without the damaged node.
+#[test]
+fn a_batch_that_this_node_has_stored_as_committed_needs_no_commit_at_its_source() {
+    let (log, diverged) = (Log::new(ALL), Log::new(40));
+    let offset = 4_096 + log.tail.position.offset_in_segment(DATA_LENGTH) as usize - 100;
+    let is_repaired = |source: &Log, term, index| {
+        let (own, mut window) = (flipped(&log.storage, &segment_name(4), offset), Window::default());
+        let check = SegmentCheck::new(&own, &log.meta, 4, stopped_at(40), &mut window).unwrap();
+        run(check.knowing(Acknowledged { term, index }), window, &[(&source.storage, 39)]) == Ok(Step::Repaired)
+    };
+    assert!(is_repaired(&log, 1, 40));
+    assert!(!is_repaired(&log, 1, 39), "nothing proves the commit of batch 40");
+    assert!(!is_repaired(&diverged, 1, 40), "the source has the batch 40 of another term");
 }
 
 /// Regression: after a power failure, a replica took any damage for a torn write, and truncated all later segments. If

@@ -1,7 +1,7 @@
 """The whole product runs for an hour as docs/how-to/deploy.md sets it up, while the day rolls every minute.
 
 Usage: deployment_trial.py BINARY DIRECTORY [--minutes N] [--seed N]
-It needs the prerequisites of upgrade_trial.py, ethtool, openssl and curl.
+It needs the prerequisites of upgrade_trial.py, ethtool, openssl and curl. On a slow host, it runs for longer than N minutes.
 
 Every event begins at about the moment of a roll. FAULTS come first, and each ends a process. ROUTINE fills the other minutes and ends
 none, so that a leak adds up. After each event, every client must get fills, the wallet must pay out, the rules must be in force,
@@ -21,7 +21,7 @@ from itertools import cycle
 
 from checker import check
 from deployment import levels
-from deployment.clients import ATTACKS, HostileClient, SteadyCcxtClient, SteadyFixClient, SteadyOuchClient
+from deployment.clients import ATTACKS, FLOOD_ORDERS, HostileClient, SteadyCcxtClient, SteadyFixClient, SteadyOuchClient
 from deployment.site import GATEWAY, Deployment
 from distance_trial import report
 from launcher import wait_until
@@ -35,9 +35,15 @@ ROLL_SECONDS = 60
 OFFSET_SECONDS_MAX = 0.3
 LOOK_UP_SECONDS = 3
 OUCH_USER, FIX_USER, KEY, HOSTILE_USER = "DAVE", "ALICE", "BOT1", "EVE"
-HOSTILE_FIRM_ID, HOSTILE_FIRM = 104, "EVIL"
-#: The retained days, the log buffers and the resend buffer must fill in the first third of the samples.
-LEVEL_SAMPLES_MIN = 30
+#: By id. Self-trade prevention would cancel orders of two clients of one firm.
+FIRMS = {104: "EVIL", 105: "BOTS"}
+#: The history must outgrow the trading API's cache of 32 MiB.
+HISTORY_FILLS = 200_000
+CHECKPOINT_SECONDS_MAX = 900
+#: The retained days and the log buffers must fill in the first third of the samples.
+SAMPLES_MIN = 30
+#: If a journal kept these segments, it would exceed its limit.
+ARCHIVED_MIN = levels.SEGMENTS_MAX - 1
 
 
 class Calendar(threading.Thread):
@@ -77,17 +83,18 @@ class Trial(Deployment):
 
     def open(self):
         self.start_all()
-        self.admin("define", "firm", "--id", str(HOSTILE_FIRM_ID), "--code", HOSTILE_FIRM)
+        for firm_id, code in FIRMS.items():
+            self.admin("define", "firm", "--id", str(firm_id), "--code", code)
         self.treasury.run_wallet(PACKAGE)
-        self.treasury.fund(1, 2, HOSTILE_FIRM_ID)
+        self.treasury.fund(1, 2, *FIRMS)
         self.treasury.start()
         self.rules = Rules(self, GATEWAY)
         self.rules.add_named_rules()
         for client in [SteadyOuchClient(OUCH_USER, "BETA", self.seed), SteadyFixClient(FIX_USER, "ALFA", self.seed),
-                       HostileClient(HOSTILE_USER, HOSTILE_FIRM, self.seed + 1, OUCH_USER)]:
+                       HostileClient(HOSTILE_USER, "EVIL", self.seed + 1, OUCH_USER)]:
             self.define_session(client.user, client.firm)
             self.add(client)
-        self.add(SteadyCcxtClient(self.issue_key(KEY, "--firm", "ALFA"), "ALFA", self.seed, self.directory / "api.crt"))
+        self.add(SteadyCcxtClient(self.issue_key(KEY, "--firm", "BOTS"), "BOTS", self.seed, self.directory / "api.crt"))
         self.trade()
         self.excuse(OUCH_USER, FIX_USER)
         self.calendar = Calendar(self)
@@ -105,6 +112,9 @@ class Trial(Deployment):
         """The last event may have disconnected these clients."""
         self.trade()
         self.logons |= {user: self.clients[user].logons for user in users}
+
+    def archived_segments(self):
+        return len(list(self.cluster.nodes[VOTERS[0]].directory.glob("archive/*.segment.lz4")))
 
     def await_roll(self):
         rolls = self.calendar.rolls
@@ -207,6 +217,24 @@ def switch_sites_and_back(trial):
     trial.check_voters(VOTERS)
 
 
+def fill_the_caches(trial):
+    """At the usual load, the API's cache and the translator's buffers would still be growing at the end of the hour.
+
+    The translator has used all its memory once it has written a checkpoint in the background.
+    """
+    bot, hostile, fix = (trial.clients[user] for user in (KEY, HOSTILE_USER, FIX_USER))
+    checkpoint = trial.directory / f"fix.state.d/{FIX_USER}.state"
+    written_ns, fix.PAUSE_SECONDS = checkpoint.stat().st_mtime_ns, 0
+    with bot.bidding():
+        for _ in range(HISTORY_FILLS // FLOOD_ORDERS):
+            hostile.sell_dust()
+    bot.audit(trial)
+    check(len(bot.executions) >= HISTORY_FILLS, f"{KEY} has only {len(bot.executions)} fills")
+    wait_until("the translator's checkpoint", lambda: checkpoint.stat().st_mtime_ns > written_ns or trial.raise_failures(),
+               CHECKPOINT_SECONDS_MAX, 1)
+    del fix.PAUSE_SECONDS
+
+
 def only_roll(_trial):
     pass
 
@@ -219,19 +247,18 @@ ROUTINE = [switch_sites_and_back, transfer_the_leadership, transfer_the_leadersh
 
 
 def report_growth(trial):
-    """The archive is kept without a limit, and the API's history for 90 days. Returns the number of archived segments."""
+    """The archive is kept without a limit, and the API's history for 90 days."""
     orders = {user: client.ref if isinstance(client, SteadyOuchClient) else len(client.orders) for user, client in trial.clients.items()}
     total, directory = sum(orders.values()), trial.cluster.nodes[VOTERS[0]].directory
     [last] = deque(read_rows(directory / "export-orders/orders.csv"), 1)
     journal, archive = int(last["position"]), directory / "archive"
-    segments = len(list(archive.glob("*.segment*")))
-    compression = levels.size(archive, "*.segment*") / (max(segments, 1) * levels.SEGMENT_BYTES)
+    compression = levels.size(archive, "*.segment*") / (trial.archived_segments() * levels.SEGMENT_BYTES)
     snapshots = levels.size(archive, "*.snapshot*") / trial.calendar.rolls
     report(f"{total} orders were sent, {orders[HOSTILE_USER]} of them by the hostile client")
     report(f"for each order, the journal has {journal / total:.0f} bytes, and the archive {journal * compression / total:.0f}")
     report(f"for each day, the archive has {snapshots:.0f} bytes of snapshots")
-    report(f"for each order of {KEY}, the API's history has {levels.size(trial.directory, 'feed.state.history') / orders[KEY]:.0f} bytes")
-    return segments
+    history, fills = levels.size(trial.directory, "feed.state.history"), len(trial.clients[KEY].executions)
+    report(f"for each of its {orders[KEY]} orders and {fills} fills, the API's history has {history / (orders[KEY] + fills):.0f} bytes")
 
 
 def run(arguments):
@@ -241,14 +268,13 @@ def run(arguments):
     sys.setswitchinterval(0.0005)
     with closing(Trial(arguments)) as trial:
         trial.open()
-        for event in trial.random.sample(FAULTS, len(FAULTS)):
+        for event in [*trial.random.sample(FAULTS, len(FAULTS)), fill_the_caches]:
             trial.perform(event)
         pids, samples, attacks = trial.pids(), [], trial.clients[HOSTILE_USER].attacks
         attacks.clear()
-        for count, event in enumerate(cycle(ROUTINE)):
-            if count >= len(ROUTINE) and trial.calendar.rolls >= arguments.minutes:
-                break
-            trial.perform(event)
+        events = cycle(ROUTINE)
+        while len(samples) < SAMPLES_MIN or trial.calendar.rolls < arguments.minutes or trial.archived_segments() < ARCHIVED_MIN:
+            trial.perform(next(events))
             samples.append(levels.sample(pids, trial.cluster.nodes.values()))
             levels.write(samples, trial.directory / "levels.csv")
         check(trial.pids() == pids, f"a process has restarted: {pids}, then {trial.pids()}")
@@ -257,14 +283,10 @@ def run(arguments):
         check(all(attacks[it.__name__] >= len(samples) / 2 for it in ATTACKS), f"too few attacks have reached their targets: {attacks}")
         report(f"attacks beside {len(samples)} routine events: {dict(attacks)}")
         counts = trial.finish()
-        archived = report_growth(trial)
+        report_growth(trial)
         for line in levels.describe(samples):
             report(line)
-        if len(samples) < LEVEL_SAMPLES_MIN:
-            print(f"SKIP: the levels need {LEVEL_SAMPLES_MIN} routine events, and this run had {len(samples)}")
-        else:
-            check(archived >= levels.SEGMENTS_MAX, f"the load has filled too few segments to test the journal's size: {archived}")
-            levels.check_levels(samples)
+        levels.check_levels(samples)
     print(f"PASS deployment, seed {arguments.seed}, {trial.calendar.rolls} rolls: {counts}")
 
 

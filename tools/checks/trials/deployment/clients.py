@@ -4,12 +4,12 @@ import socket
 import struct
 import time
 from collections import Counter, deque
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager, suppress
 
 from checker import check, ouch50
 from deployment.site import GATEWAY, GATEWAY_ADDRESS, HOSTILE_ADDRESS, SERVICE_PORTS
 from traders import Lost
-from upgrade.clients import SYMBOL, CcxtClient, FixClient, OuchClient
+from upgrade.clients import MARKET, SYMBOL, TICK, CcxtClient, FixClient, OuchClient
 from upgrade.site import NODES
 
 #: The preset's `streams.keep_days`.
@@ -17,8 +17,10 @@ RETAINED_DAYS = 7
 ATTACK_PAUSE_SECONDS = 5
 FLOOD_ORDERS, DEAF_ORDERS, DEAF_SECONDS = 20_000, 5_000, 3
 GUESSES, IDLE_CONNECTIONS, IDLE_SECONDS = 30, 100, 3
-#: Far below the market, within the price band.
-LOW_PRICE = 9_700_000
+#: In ticks: far below the market but within the price band, and just above the market.
+LOW_PRICE, HIGH_PRICE = 9_700_000, 10_002_000
+#: In BTC.
+LARGE_BID = 1000
 TARGETS = [*((GATEWAY_ADDRESS, port) for port in SERVICE_PORTS.values()), *NODES[:3]]
 
 
@@ -62,7 +64,6 @@ class SteadyOuchClient(OuchClient):
 
 
 class SteadyFixClient(FixClient):
-    #: The reports fill the translator's resend buffer in a quarter of an hour.
     PAUSE_SECONDS = 0.02
     parked_every = 1001
 
@@ -86,8 +87,18 @@ class SteadyCcxtClient(CcxtClient):
         self.api.validateServerSsl = str(certificate)
 
     def pause(self):
-        """The history must outgrow the API's cache of 32 MiB before the levels are compared."""
-        return 0.01
+        return 0.05
+
+    @contextmanager
+    def bidding(self):
+        """A large order at HIGH_PRICE takes every sell meanwhile."""
+        name = f"{self.user}-large"
+        with self.lock:
+            self.orders[name] = (MARKET, "limit", "buy", LARGE_BID, float(HIGH_PRICE * TICK), {"clientOrderId": name})
+            self.enter(name)
+        yield
+        with self.lock:
+            self.call(self.api.cancel_order, str(self.order_ids[name]), MARKET)
 
     def sample(self):
         """The API recognises the retries of only its last 10,000 orders."""
@@ -118,6 +129,13 @@ class HostileClient(SteadyOuchClient):
         self.ref += 1
         symbol, options = self.random.choice([(SYMBOL, None), (SYMBOL, {"min_quantity": 1000}), ("NOTHING", None)])
         return {"ref": self.ref}, ouch50.enter(self.ref, "B", 1000, symbol, LOW_PRICE, "3", f"{self.ref}", options=options)
+
+    def sell_dust(self):
+        """Sends a flood of the smallest orders at HIGH_PRICE."""
+        with self.lock:
+            refs = range(self.ref + 1, self.ref + 1 + FLOOD_ORDERS)
+            self.ref = refs[-1]
+            self.exchange([({"ref": ref}, ouch50.enter(ref, "S", 1, SYMBOL, HIGH_PRICE, "3", f"{ref}")) for ref in refs])
 
     def connect(self, target):
         return socket.create_connection(target, 5, (HOSTILE_ADDRESS, 0))

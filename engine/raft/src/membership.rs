@@ -240,6 +240,12 @@ impl Membership {
         [self.voters, self.leaving_voters].iter().all(|set| set.is_empty() || has_majority(set))
     }
 
+    /// The voters that `node` must be in touch with: the old ones if it is leaving, and otherwise the new ones.
+    pub fn voters_for(&self, node: NodeId) -> NodeSet {
+        let is_leaving = self.leaving_voters.contains(node) && !self.voters.contains(node);
+        if is_leaving { self.leaving_voters } else { self.voters }
+    }
+
     pub fn is_member(&self, node: NodeId) -> bool {
         self.is_voter(node) || self.learners.contains(node)
     }
@@ -407,6 +413,18 @@ mod tests {
         assert!(joint.learners.is_empty() && joint.is_voter(NodeId(2)));
         assert_eq!(joint.with(replace), Err(ChangeRefused::InProgress));
         assert!(!joint.completed().is_member(NodeId(2)));
+    }
+
+    /// A node counts only after it has met these voters. If a leaving voter has lost its disk, only the old ones know that.
+    #[test]
+    fn only_a_leaving_voter_counts_among_the_old_voters() {
+        let with_learner = cluster().with(MembershipChange::AddLearner(NodeId(9))).unwrap();
+        let joint = with_learner.with(MembershipChange::Replace { old: NodeId(2), new: NodeId(9) }).unwrap();
+        assert_eq!(joint.voters_for(NodeId(2)).as_slice(), nodes(&[1, 2, 3]));
+        for node in nodes(&[1, 3, 9]) {
+            assert_eq!(joint.voters_for(node).as_slice(), nodes(&[1, 3, 9]));
+        }
+        assert_eq!(with_learner.voters_for(NodeId(9)).as_slice(), nodes(&[1, 2, 3]));
     }
 
     /// Two sites swap their roles, and swap them back.

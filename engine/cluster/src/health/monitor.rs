@@ -303,13 +303,11 @@ impl HealthMonitor {
         let is_start_stored = self.is_start_stored(now, log.raft.membership());
         // In a site switch, the new voters may not have applied the change yet. Then only the
         // old ones can establish cluster time.
-        let leaving = log.raft.membership().leaving_voters;
-        let is_leaving = leaving.contains(self.node) && !voters.contains(&self.node);
-        let quorum_of = if is_leaving { leaving.as_slice() } else { voters };
+        let quorum_of = log.raft.membership().voters_for(self.node);
         // No peer stores the incarnation of a node that has lost data, and all voters may have. Such a node needs only
         // the clock reports of a quorum.
         if is_start_stored || log.raft.is_recovering() && quorum_of.len() > 1 {
-            self.time.check(self.node, quorum_of, log.raft.is_leader(), log.last_tail().timestamp);
+            self.time.check(self.node, quorum_of.as_slice(), log.raft.is_leader(), log.last_tail().timestamp);
         }
         let health = self.health_check.check(&Sample {
             now_ns: now.monotonic_ns,

@@ -206,6 +206,7 @@ impl<D: Driver> Replica<D> {
                 let now_ns = now.monotonic_ns;
                 let silence_ns = self.admin.silence_ns;
                 let highest = self.highest_node_id();
+                let index = self.newest_membership_index();
                 let log = &mut self.log;
                 let peer_reports = &self.health.peer_reports;
                 if let Some(old) = join.old
@@ -213,8 +214,6 @@ impl<D: Driver> Replica<D> {
                 {
                     return AdminResponse::Join(Err(refused));
                 }
-                // Raft knows only the changes since this node's start.
-                let index = self.membership.current.index.max(log.raft.membership_index().0);
                 AdminResponse::Join(change::advance(log, join, highest, index, peer_reports, now_ns, silence_ns))
             }
         }

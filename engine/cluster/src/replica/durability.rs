@@ -69,7 +69,7 @@ impl<D: Driver> Replica<D> {
         }
         let batch = peer.acknowledged?;
         // A new standby cannot be promoted before it has the batch that makes it a member.
-        if batch.index < self.membership.current.index.max(raft.membership_index().0) {
+        if batch.index < self.newest_membership_index() {
             return None;
         }
         raft.stored_by_peer((Term(batch.term), LogIndex(batch.index)))

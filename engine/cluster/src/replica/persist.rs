@@ -99,6 +99,11 @@ impl<D: Driver> Replica<D> {
         }
     }
 
+    /// The index of the batch with the newest membership. Raft knows only the changes since this node's start.
+    pub(super) fn newest_membership_index(&self) -> u64 {
+        self.membership.current.index.max(self.log.raft.membership_index().0)
+    }
+
     /// Puts the membership into effect that Raft has committed in batch `index`.
     #[cold]
     fn adopt_membership(&mut self, index: u64) {
@@ -164,9 +169,7 @@ impl<D: Driver> Replica<D> {
 
     /// A voter that is leaving counts only in the quorum of the old voters, so it need not know the new ones.
     fn knows_all_voters(&self, journals: &PeerJournals) -> bool {
-        let membership = self.log.raft.membership();
-        let is_leaving = membership.leaving_voters.contains(self.node) && !membership.voters.contains(self.node);
-        let voters = if is_leaving { membership.leaving_voters } else { membership.voters };
+        let voters = self.log.raft.membership().voters_for(self.node);
         voters.iter().all(|voter| voter == self.node || journals.get(voter.0).is_some())
     }
 }

@@ -39,7 +39,7 @@ OUCH_USER, FIX_USER, KEY, HOSTILE_USER = "DAVE", "ALICE", "BOT1", "EVE"
 FIRMS = {104: "EVIL", 105: "BOTS"}
 #: The history must outgrow the trading API's cache of 32 MiB.
 HISTORY_FILLS = 200_000
-CHECKPOINT_SECONDS_MAX = 900
+BURST_IN_FLIGHT_MAX, CHECKPOINT_SECONDS_MAX = 100, 900
 #: The retained days and the log buffers must fill in the first third of the samples.
 SAMPLES_MIN = 30
 #: If a journal kept these segments, it would exceed its limit.
@@ -224,7 +224,8 @@ def fill_the_caches(trial):
     """
     bot, hostile, fix = (trial.clients[user] for user in (KEY, HOSTILE_USER, FIX_USER))
     checkpoint = trial.directory / f"fix.state.d/{FIX_USER}.state"
-    written_ns, fix.PAUSE_SECONDS = checkpoint.stat().st_mtime_ns, 0
+    written_ns = checkpoint.stat().st_mtime_ns
+    fix.PAUSE_SECONDS, fix.in_flight_max = 0, BURST_IN_FLIGHT_MAX
     with bot.bidding():
         for _ in range(HISTORY_FILLS // FLOOD_ORDERS):
             hostile.sell_dust()
@@ -232,7 +233,7 @@ def fill_the_caches(trial):
     check(len(bot.executions) >= HISTORY_FILLS, f"{KEY} has only {len(bot.executions)} fills")
     wait_until("the translator's checkpoint", lambda: checkpoint.stat().st_mtime_ns > written_ns or trial.raise_failures(),
                CHECKPOINT_SECONDS_MAX, 1)
-    del fix.PAUSE_SECONDS
+    del fix.PAUSE_SECONDS, fix.in_flight_max
 
 
 def only_roll(_trial):

@@ -341,7 +341,7 @@ fn deployment(sh: &Shell) -> Result<()> {
     let output = target_dir(sh).join("trials/deployment");
     let seed = fresh_seed()?.to_string();
     let script = "tools/checks/trials/deployment_trial.py";
-    Transcript::of(cmd!(sh, "timeout 90m {python} {script} {lockstep} {output} --seed {seed}"))?.check_skips(&[])
+    Transcript::of(cmd!(sh, "timeout 2h {python} {script} {lockstep} {output} --seed {seed}"))?.check_skips(&[])
 }
 
 fn pauses(sh: &Shell) -> Result<()> {

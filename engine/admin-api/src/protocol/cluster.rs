@@ -332,7 +332,7 @@ pub struct ClusterView {
     /// Why `switch_site` would be refused now. Only on the leader of a cluster with standbys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub switch_refused: Option<String>,
-    /// Why this node holds an election back, and the remedy.
+    /// What an election is waiting for, and the remedy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waiting: Option<String>,
     /// All nodes of the cluster, including this one.

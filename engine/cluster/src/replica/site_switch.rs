@@ -28,6 +28,9 @@ impl<D: Driver> Replica<D> {
             return Err(ChangeRefused::NotLeader);
         }
         match self.check_switch() {
+            Err(ChangeRefused::NotCaughtUp(node)) if !self.peers.is_up(node) => {
+                return Ok(SwitchProgress::Waiting(ChangeRefused::Unresponsive(node)));
+            }
             // The change in progress may be the same one, from an earlier request. A standby that has just joined
             // reports within moments that it is healthy and has reached the others.
             Err(

@@ -291,6 +291,43 @@ fn a_switch_that_has_begun_is_never_refused_and_can_be_repeated() {
     }
 }
 
+/// Regression: three voters of four were connected and had no leader, and the status did not say why.
+#[test]
+fn the_status_explains_why_an_unfinished_switch_needs_the_standby() {
+    let mut venue = Venue::with_standby();
+    let cluster = &mut venue.cluster;
+    let leader = cluster.await_leader();
+    cluster.nodes[STANDBY].hanging = Some(AgentName::Journal);
+    assert_eq!(switch(cluster, leader, 4).unwrap_err().code, ProblemCode::TimedOut);
+    cluster.nodes[STANDBY].running = None;
+    cluster.nodes[STANDBY].hanging = None;
+    cluster.run_for(LONG);
+    for at in 0..STANDBY {
+        let why = cluster.view(at).waiting.unwrap_or_default();
+        assert!(why.contains("a majority of the old voters (1,2,3) and of the new ones (4)"), "{why}");
+    }
+    cluster.nodes[STANDBY].start();
+    leads(cluster, STANDBY);
+    cluster.await_convergence();
+    cluster.nodes[STANDBY].running = None;
+    cluster.run_for(LONG);
+    assert_eq!(cluster.view(leader).waiting, None, "the switch has finished");
+}
+
+/// Regression: the way back was refused because a node that was down "has not caught up yet".
+#[test]
+fn a_switch_names_a_standby_that_has_been_down_for_long_as_unresponsive() {
+    let mut venue = Venue::with_standby();
+    let cluster = &mut venue.cluster;
+    let leader = cluster.await_leader();
+    let down = (leader + 1) % STANDBY;
+    cluster.nodes[down].running = None;
+    switch(cluster, leader, 4).unwrap();
+    leads(cluster, STANDBY);
+    let refused = switch(cluster, STANDBY, leader as u64 + 1).unwrap_err();
+    assert!(refused.message.contains(&format!("standby {} does not respond", down + 1)), "{refused:?}");
+}
+
 /// Regression: under `replicated`, a switch to a site with one node left acknowledged orders in the memory of one
 /// machine.
 #[test]

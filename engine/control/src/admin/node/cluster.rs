@@ -69,7 +69,7 @@ impl CommandContext {
             suspended: self.status.suspension.is_suspended(),
             ledger_fault: self.ledger_fault(),
             drill: status.is_drill,
-            waiting: status.election_wait.map(|wait| wait.to_string()),
+            waiting: status.election_wait.map(|wait| wait.to_string()).or_else(|| unfinished_change(&status)),
             promotion: (consensus.role != Role::Leader).then(|| promotion_view(&status.preview)),
             switch_refused: status
                 .switch_refused
@@ -326,6 +326,18 @@ fn new_leader_timeout_ns(status: &ClusterStatus, node: Option<NodeId>) -> u64 {
 
 fn gateway_view((address, release): &(SocketAddr, Option<[u16; 3]>)) -> GatewayView {
     GatewayView { address: address.ip().to_string(), release: release.map(|it| BuildVersion(it).to_string()) }
+}
+
+/// Explains why a majority of all voters may not be enough for an election.
+fn unfinished_change(status: &ClusterStatus) -> Option<String> {
+    let membership = &status.consensus.membership;
+    (membership.is_joint() && status.consensus.leader.is_none()).then(|| {
+        format!(
+            "a site switch or another change of the voters is unfinished, so an election needs a majority of the old voters ({}) \
+             and of the new ones ({}). The change completes when both are connected; otherwise see docs/how-to/no-leader.md",
+            membership.leaving_voters, membership.voters
+        )
+    })
 }
 
 fn switch_unconfirmed(to: u64) -> Problem {

@@ -28,7 +28,8 @@ pub fn switch(options: &ClientOptions, connection: &mut NodeConnection<'_>, requ
                  now; `lockstep cluster switch-site {from}` switches back"
             )
         } else {
-            format!("node {to} is already a voter, and node {leader} is the leader: nothing was changed")
+            // An earlier attempt of this very command may have made the switch.
+            format!("node {to} is a voter, and node {leader} is the leader: there is nothing left to do")
         };
         let note = policy_note(view.voters.len(), view.policy);
         format!("{result}\n{note}")

@@ -129,7 +129,7 @@ impl Sites {
         self.flow.wait_down(TIMEOUT).expect("the old leader disconnects");
         assert_eq!(self.find_leader(), STANDBY);
         let repeated = succeed(&mut cluster_command(&self.directory(STANDBY), &["switch-site", "4"]));
-        assert!(repeated.contains("nothing was changed"), "{repeated}");
+        assert!(repeated.contains("nothing left to do"), "{repeated}");
         for at in 0..NODES {
             self.cluster.stop(at).expect("an exit");
         }
@@ -249,7 +249,7 @@ fn two_site_runbooks_work_as_written() {
     // Regression: after its success, the command to resume was refused.
     let resume = "lockstep cluster rejoin 3 2 1 --switch-site --by 5 --config venue.toml";
     let printed = succeed(&mut shell(resume, &promoted.path));
-    assert!(printed.contains("nothing was changed"), "{printed}");
+    assert!(printed.contains("nothing left to do"), "{printed}");
 
     // The journal that was set aside gives the same report as the copy.
     let aside = old.data().join(format!("journal.aside-{}", last_leader + 1));

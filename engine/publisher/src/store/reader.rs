@@ -108,7 +108,13 @@ impl<S: Storage> StoreReader<S> {
         Self { shared, version: 0, catalog: None, files: Files { open: Vec::new(), buffer: vec![0; READ_LENGTH_MAX] } }
     }
 
-    fn refresh(&mut self) {
+    #[cfg(test)]
+    pub(super) fn open_count(&self) -> usize {
+        self.files.open.len()
+    }
+
+    /// Takes the newest catalog, and closes the files if it has changed.
+    pub(super) fn refresh(&mut self) {
         if self.version != self.shared.version() {
             (self.version, self.catalog) = self.shared.catalog();
             self.files.open.clear();

@@ -138,6 +138,23 @@ fn more_streams_than_open_files() {
     }
 }
 
+/// Regression: the files of the last query stayed open, and kept their disk space after their deletion.
+#[test]
+fn a_worker_without_queries_closes_the_files_of_a_past_day() {
+    use lockstep_runtime::{agent::Now, worker::Worker};
+
+    let mut store = Harness::new();
+    store.send(ITCH, 3);
+    let mut worker = StoreWorker::new(Arc::new(Link::new()), store.reader.clone(), Arc::default());
+    assert_eq!(worker.reader.read(&at(ITCH, 1), 100).unwrap().count, 3);
+    store.send(ITCH, 3);
+    worker.do_work(Now { monotonic_ns: 0 });
+    assert_eq!(worker.reader.open_count(), 1);
+    store.begin_day(SESSION, 20_261_218, true);
+    worker.do_work(Now { monotonic_ns: 0 });
+    assert_eq!(worker.reader.open_count(), 0);
+}
+
 #[test]
 fn nothing_is_written_after_a_gap_or_a_repeated_number() {
     for wrong in [3, 5] {

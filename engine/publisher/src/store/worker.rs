@@ -22,7 +22,7 @@ const QUERIES_MAX: usize = 16;
 #[derive(Debug)]
 pub struct StoreWorker<S: Storage> {
     link: Arc<Link<S>>,
-    reader: StoreReader<S>,
+    pub(super) reader: StoreReader<S>,
     shared: Arc<Shared>,
     /// Empty between steps.
     taken: Entries,
@@ -108,6 +108,8 @@ impl<S: Storage> Worker for StoreWorker<S> {
         if self.write() && self.shared.has_receivers() {
             self.shared.wake_server();
         }
+        // Without a query, the files of a past day would stay open, and keep their disk space after their deletion.
+        self.reader.refresh();
         let responses = (0..QUERIES_MAX).take_while(|_| self.respond()).count();
         self.link.busy_since_ns.store(u64::MAX, Ordering::Relaxed);
         // A read may have found damage, which the next step reports.

@@ -79,6 +79,13 @@ impl<S: Storage> DayReaders<S> {
         self.damaged.clear();
     }
 
+    /// Closes the files of a day that has ended. Otherwise they would keep their disk space after their deletion.
+    pub(super) fn close_past_day(&mut self) {
+        if self.progress.day() > self.expected_day {
+            self.close_all();
+        }
+    }
+
     fn open_directory(&mut self) -> Result<(), StorageError> {
         if self.directory.is_none()
             && let Some(day) = &self.day

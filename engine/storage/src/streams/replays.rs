@@ -134,7 +134,7 @@ impl StreamSource for Replays {
 
 #[derive(Debug)]
 pub struct ReplayWorker<S: Storage> {
-    readers: DayReaders<S>,
+    pub(super) readers: DayReaders<S>,
     status: Arc<Status>,
     requests: Receiver<Request>,
     /// A request that arrived while the worker slept.
@@ -151,7 +151,10 @@ impl<S: Storage> Worker for ReplayWorker<S> {
         let Request { mut chunk, day, expected_day } =
             match self.next.take().map_or_else(|| self.requests.try_recv(), Ok) {
                 Ok(request) => request,
-                Err(TryRecvError::Empty) => return Wake::WhenWoken,
+                Err(TryRecvError::Empty) => {
+                    self.readers.close_past_day();
+                    return Wake::WhenWoken;
+                }
                 Err(TryRecvError::Disconnected) => return Wake::Over,
             };
         while let Some(day) = day.filter(|_| self.readers.expected_day < expected_day) {

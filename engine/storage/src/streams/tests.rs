@@ -79,6 +79,26 @@ fn readers_are_bounded() {
     }
 }
 
+/// Regression: a former leader kept the files of its last replay open, and so their disk space, after their deletion.
+#[test]
+fn an_idle_replay_worker_closes_the_files_of_a_past_day() {
+    use lockstep_runtime::{agent::Now, worker::Worker};
+
+    let mut streams = DayStreams::new(MemoryStorage::new(), BootId::ZERO).unwrap();
+    streams.begin_day(StreamDay::first(b"  20261121")).unwrap();
+    streams.append(SessionId(1), 1, &packet(1)).unwrap();
+    streams.flush().unwrap();
+    let mut readers = streams.readers();
+    assert_eq!(readers.read(SessionId(1), 1, &mut [0; 4096]).unwrap(), (63, 1));
+    let status = lockstep_pipeline::status::Status::new(Default::default(), lockstep_record::LogIndex(0));
+    let (_replays, mut worker) = Replays::new(readers, &Arc::new(status));
+    worker.do_work(Now { monotonic_ns: 0 });
+    assert_eq!(worker.readers.open_count(), 1);
+    streams.begin_day(StreamDay::first(b"  20261122")).unwrap();
+    worker.do_work(Now { monotonic_ns: 0 });
+    assert_eq!(worker.readers.open_count(), 0);
+}
+
 /// A roll sends a message to every session, and the stream agent may share its thread with the order path.
 #[test]
 fn a_roll_of_many_sessions_does_little_file_work_per_duty_cycle() {

@@ -3,7 +3,7 @@
 import csv
 import os
 import re
-from collections import defaultdict
+from collections import Counter, defaultdict
 from contextlib import suppress
 from pathlib import Path
 from statistics import median
@@ -12,14 +12,15 @@ from checker import check
 
 MIB = 1 << 20
 SEGMENT_BYTES = 64 * MIB
-MEMORY, FILES, DISK = "resident bytes", "open files", "bytes on disk"
+MEMORY, FILES, STREAM_FILES, DISK = "resident bytes", "open files", "open stream files", "bytes on disk"
 #: The load fills no segment in the four days that a node keeps. So it needs the open one, the one before it, and the next.
 SEGMENTS_MAX = 3
 #: By kind, how far the last window may exceed the one before it, as a factor and an amount.
 #: The disk follows the load of the retained days, and memory and files must not depend on the load at all.
-GROWTH_MAX = {MEMORY: (1, 4 * MIB), FILES: (1, 2), DISK: (1.25, MIB)}
+#: A node keeps two files open for each stream that it has last replayed, and the trial's clients read six streams.
+GROWTH_MAX = {MEMORY: (1, 4 * MIB), FILES: (1, 2), STREAM_FILES: (1, 12), DISK: (1.25, MIB)}
 #: An attack adds connections for a moment, so only the lowest number of files shows a leak.
-LEVEL = {MEMORY: median, FILES: min, DISK: median}
+LEVEL = {MEMORY: median, FILES: min, STREAM_FILES: min, DISK: median}
 
 
 def size(directory, pattern="**/*"):
@@ -31,12 +32,19 @@ def size(directory, pattern="**/*"):
     return total
 
 
+def open_files(pid):
+    for descriptor in Path(f"/proc/{pid}/fd").iterdir():
+        with suppress(FileNotFoundError):
+            yield os.readlink(descriptor)
+
+
 def sample(pids, nodes):
     """Returns the values by name and kind."""
-    values = {}
+    values = Counter()
     for name, pid in pids.items():
         values[name, MEMORY] = 1024 * int(re.search(r"VmRSS:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())[1])
-        values[name, FILES] = len(os.listdir(f"/proc/{pid}/fd"))
+        for path in open_files(pid):
+            values[name, STREAM_FILES if re.search(r"/data/(streams|feed)/", path) else FILES] += 1
     for node in nodes:
         name, data = node.directory.name, node.directory / "data"
         segments = len(list(data.glob("journal/*.segment")))
@@ -49,7 +57,7 @@ def sample(pids, nodes):
 
 def write(samples, path):
     with open(path, "w", newline="") as file:
-        csv.writer(file).writerows([[" ".join(key) for key in samples[0]], *(it.values() for it in samples)])
+        csv.writer(file).writerows([[" ".join(key) for key in samples[0]], *([it[key] for key in samples[0]] for it in samples)])
 
 
 def levels(samples):
@@ -72,5 +80,6 @@ def describe(samples):
     """One line for each process and directory."""
     parts = defaultdict(list)
     for (name, kind), (earlier, last) in levels(samples).items():
-        parts[name].append(f"{earlier} and {last} files" if kind == FILES else f"{earlier / MIB:.1f} and {last / MIB:.1f} MiB")
+        is_count = kind in (FILES, STREAM_FILES)
+        parts[name].append(f"{earlier} and {last} {kind}" if is_count else f"{earlier / MIB:.1f} and {last / MIB:.1f} MiB")
     return [f"{name}: {', '.join(texts)}" for name, texts in parts.items()]

@@ -415,7 +415,8 @@ mod tests {
         assert!(!joint.completed().is_member(NodeId(2)));
     }
 
-    /// A node counts only after it has met these voters. If a leaving voter has lost its disk, only the old ones know that.
+    /// A node counts only after it has met these voters. Only the old ones know whether a leaving voter has lost its
+    /// disk.
     #[test]
     fn only_a_leaving_voter_counts_among_the_old_voters() {
         let with_learner = cluster().with(MembershipChange::AddLearner(NodeId(9))).unwrap();

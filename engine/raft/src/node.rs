@@ -194,6 +194,8 @@ pub struct RaftNode {
     lifecycle: Lifecycle,
     /// The term in which this process started; `None` once it has known a leader.
     start_term: Option<Term>,
+    /// The term in which this node has abandoned a PreVote for a rival's; `None` once it knows a leader.
+    gave_way_in: Option<Term>,
     /// How many elections this node has left to healthy nodes.
     skipped_elections: u32,
     /// How many fast campaign retries are left after the leader's connection was reset.
@@ -224,6 +226,7 @@ impl RaftNode {
         let mut raft_node = Self {
             known: (raft.state, Term(raft.term)),
             start_term: Some(Term(raft.term)),
+            gave_way_in: None,
             raft,
             config,
             membership: log.membership,

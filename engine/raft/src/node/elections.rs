@@ -122,7 +122,8 @@ impl RaftNode {
     /// The election timeout protects a slow leader or candidate, so it need not pass then. If there is a leader after
     /// all, its followers ignore the PreVote.
     fn is_leaderless(&self) -> bool {
-        self.start_term == Some(self.term()) || self.raft.state == StateRole::PreCandidate
+        let term = Some(self.term());
+        self.start_term == term || self.gave_way_in == term || self.raft.state == StateRole::PreCandidate
     }
 
     /// In ticks. The voters' timeouts are staggered in the same proportion as their election timeouts.
@@ -216,7 +217,11 @@ impl RaftNode {
                     self.refuse_repeated_vote(from, term);
                     self.compare_candidate(&request);
                     self.step_request(from, message, &request);
-                    self.store_vote_after_pre_vote(from, message);
+                    if self.has_granted_pre_vote() {
+                        // The vote request will follow.
+                        self.store_vote_early(term, from);
+                        self.give_way_to(from, &request);
+                    }
                 }
             }
             Body::PreVoteReply(reply) => self.handle_vote_reply(from, None, term, true, &reply),
@@ -329,13 +334,25 @@ impl RaftNode {
         }
     }
 
-    /// Stores the vote in advance after a granted PreVote, because the vote request will follow.
-    fn store_vote_after_pre_vote(&mut self, from: NodeId, message: &Message) {
+    /// Whether the request that `raft` has just handled is a PreVote, and was granted.
+    fn has_granted_pre_vote(&self) -> bool {
         let is_granted = |response: &RaftMessage| {
             response.get_msg_type() == MessageType::MsgRequestPreVoteResponse && !response.reject
         };
-        if self.raft.msgs.last().is_some_and(is_granted) {
-            self.store_vote_early(message.term, from);
+        self.raft.msgs.last().is_some_and(is_granted)
+    }
+
+    /// Abandons this node's PreVote if `rival`, whose PreVote it has granted, has a longer log or a lower id.
+    ///
+    /// A pause of the hosts can make two voters campaign at the same time. If both went on, each would vote for itself,
+    /// and the cluster would wait for the election timeout. A node gives way only once, because the rival may be unable
+    /// to win.
+    fn give_way_to(&mut self, rival: NodeId, request: &VoteRequest) {
+        let is_longer = (request.last_term.0, request.last_index.0) > (self.log().last_term(), self.log().last());
+        let may_give_way = self.raft.state == StateRole::PreCandidate && self.gave_way_in != Some(self.term());
+        if may_give_way && (is_longer || rival < self.config.node) {
+            self.gave_way_in = Some(self.term());
+            self.step_down();
         }
     }
 
@@ -390,6 +407,7 @@ impl RaftNode {
         self.raft.set_randomized_election_timeout(timeout.min(2 * least - 1));
         if self.raft.leader_id != 0 {
             self.start_term = None;
+            self.gave_way_in = None;
             self.quick_attempts = 0;
             self.skipped_elections = 0;
             self.stop_awaiting_voters();

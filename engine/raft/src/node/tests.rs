@@ -100,6 +100,37 @@ fn a_leader_and_a_candidate_get_the_whole_election_timeout() {
     }
 }
 
+/// Whether node 1 requests votes after node 2, whose log ends at `last`, has sent a PreVote and granted that of node 1.
+fn wins_pre_vote_against(node: &mut RaftNode, last: u64) -> bool {
+    let (commit, commit_term) = (LogIndex(5), Term(1));
+    let request =
+        VoteRequest { last_index: LogIndex(last), last_term: Term(1), commit, commit_term, is_transfer: false };
+    deliver(node, 2, 2, Body::PreVote(request));
+    deliver(node, 2, 2, Body::PreVoteReply(VoteReply { granted: true, commit, commit_term }));
+    sent_by(node).iter().any(|sent| matches!(sent.message.body, Body::Vote(_)))
+}
+
+#[test]
+fn a_campaign_gives_way_only_to_a_better_rival() {
+    for (last, wins) in [(4, true), (5, true), (6, false)] {
+        let mut node = raft_node(3, AcknowledgePolicy::Durable, false);
+        assert!(campaigns_until(&mut node, 100));
+        assert_eq!(wins_pre_vote_against(&mut node, last), wins, "the rival's log ends at {last}");
+    }
+}
+
+/// The rival may be unable to win, for example because it reaches no quorum.
+#[test]
+fn a_campaign_gives_way_only_once_and_not_for_a_long_election_timeout() {
+    let mut node = with_timeout(3, AcknowledgePolicy::Durable, false, 10_000 * MS);
+    deliver(&mut node, 3, 1, Body::Heartbeat(Heartbeat { commit: LogIndex(5), last: LogIndex(5), incarnation: 0 }));
+    node.handle_link_lost(NodeId(3));
+    assert!(campaigns_until(&mut node, 1));
+    assert!(!wins_pre_vote_against(&mut node, 6));
+    assert_eq!([90, 150].map(|ms| campaigns_until(&mut node, ms)), [false, true]);
+    assert!(wins_pre_vote_against(&mut node, 6));
+}
+
 #[test]
 fn a_peers_report_proves_only_committed_batches_of_its_term() {
     let mut leader = raft_node(3, AcknowledgePolicy::Replicated, false);

@@ -34,6 +34,19 @@ fn a_killed_leader_is_replaced_at_once() {
     }
 }
 
+/// Regression: the pause hid the interval between the campaigns. Both voters granted each other's PreVote and then
+/// voted for themselves, so the cluster waited for the election timeout.
+#[test]
+fn a_pause_of_all_hosts_after_a_kill_splits_no_vote() {
+    const PAUSE_MS: u64 = 30;
+    let (_, p99) = gaps(3, |world, leader| {
+        world.kill(leader);
+        world.run_for(MS / 2);
+        (1..=3).for_each(|node| world.freeze(NodeId(node), PAUSE_MS * MS));
+    });
+    assert!((PAUSE_MS..PAUSE_MS + 10).contains(&p99), "{p99} ms");
+}
+
 #[test]
 fn a_frozen_leader_is_replaced_after_the_election_timeout() {
     for voters in [3, 5] {

@@ -28,9 +28,6 @@ impl<D: Driver> Replica<D> {
             return Err(ChangeRefused::NotLeader);
         }
         match self.check_switch() {
-            Err(ChangeRefused::NotCaughtUp(node)) if !self.peers.is_up(node) => {
-                return Ok(SwitchProgress::Waiting(ChangeRefused::Unresponsive(node)));
-            }
             // The change in progress may be the same one, from an earlier request. A standby that has just joined
             // reports within moments that it is healthy and has reached the others.
             Err(
@@ -38,7 +35,7 @@ impl<D: Driver> Replica<D> {
                 | ChangeRefused::NotCaughtUp(_)
                 | ChangeRefused::NotReached { .. }
                 | ChangeRefused::NoneHealthy),
-            ) => return Ok(SwitchProgress::Waiting(why)),
+            ) => return Ok(SwitchProgress::Waiting(self.cause_of(why))),
             checked => checked?,
         }
         if !membership.standbys.contains(to) {
@@ -94,6 +91,14 @@ impl<D: Driver> Replica<D> {
     pub(super) fn switch_refused(&self) -> Option<ChangeRefused> {
         let raft = &self.log.raft;
         let has_standby = raft.is_leader() && !raft.membership().standbys.is_empty();
-        has_standby.then(|| self.check_switch().err()).flatten()
+        has_standby.then(|| self.check_switch().err()).flatten().map(|why| self.cause_of(why))
+    }
+
+    /// What to tell the operator: a standby that is down has not caught up either, but waiting does not help.
+    fn cause_of(&self, why: ChangeRefused) -> ChangeRefused {
+        match why {
+            ChangeRefused::NotCaughtUp(node) if !self.peers.is_up(node) => ChangeRefused::Unresponsive(node),
+            other => other,
+        }
     }
 }

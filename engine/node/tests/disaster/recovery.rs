@@ -325,7 +325,10 @@ fn a_switch_names_a_standby_that_has_been_down_for_long_as_unresponsive() {
     switch(cluster, leader, 4).unwrap();
     leads(cluster, STANDBY);
     let refused = switch(cluster, STANDBY, leader as u64 + 1).unwrap_err();
-    assert!(refused.message.contains(&format!("standby {} does not respond", down + 1)), "{refused:?}");
+    let reason = format!("standby {} does not respond", down + 1);
+    assert!(refused.message.contains(&reason), "{refused:?}");
+    let status = cluster.view(STANDBY).switch_refused.unwrap();
+    assert!(status.contains(&reason), "{status}");
 }
 
 /// Regression: under `replicated`, a switch to a site with one node left acknowledged orders in the memory of one

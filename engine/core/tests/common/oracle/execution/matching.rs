@@ -236,6 +236,7 @@ impl Oracle {
                 None => self.cancel_entering(&order, CancelReason::PostOnlyContra),
             };
         }
+        let arrived = order.clone();
         let enough = self.take_within_cap(&mut order, collar, minimum);
         self.ensure_reference(id);
         if self.limited {
@@ -260,7 +261,7 @@ impl Oracle {
         }
         if rests(&order.terms, state) && self.instruments[&id].is_beyond_edge(is_buy(order.terms.side), order.price()) {
             self.count_band("beyond the edge");
-            return match self.price_at_edge(&order) {
+            return match self.price_at_edge(&arrived) {
                 Some(price) => self.reprice(order, price),
                 None => self.cancel_entering(&order, CancelReason::MarketCollar),
             };

@@ -357,7 +357,8 @@ impl Oracle {
             })
     }
 
-    /// The price at which the remainder of an order beyond the edge rests, if it may.
+    /// The price at which the remainder of an order beyond the edge rests, if it may. The limits apply to `order` as it
+    /// was before it traded or was decremented.
     pub(crate) fn price_at_edge(&self, order: &Order) -> Option<i64> {
         let id = order.terms.instrument;
         let instrument = &self.instruments[&id];

@@ -552,7 +552,7 @@ impl RaftNode {
         (self.log().term(index) == Some(term.0)).then_some(LogIndex(index))
     }
 
-    /// Whether the log ends before a position that [`Self::acknowledged`] once returned.
+    /// Whether the log ends before a position, such as one that [`Self::acknowledged`] once returned.
     pub fn is_behind(&self, (term, index): (Term, LogIndex)) -> bool {
         (self.log().last_term(), self.log().last()) < (term.0, index.0)
     }

@@ -348,7 +348,7 @@ impl RaftNode {
     /// and the cluster would wait for the election timeout. A node gives way only once, because the rival may be unable
     /// to win.
     fn give_way_to(&mut self, rival: NodeId, request: &VoteRequest) {
-        let is_longer = (request.last_term.0, request.last_index.0) > (self.log().last_term(), self.log().last());
+        let is_longer = self.is_behind((request.last_term, request.last_index));
         let may_give_way = self.raft.state == StateRole::PreCandidate && self.gave_way_in != Some(self.term());
         if may_give_way && (is_longer || rival < self.config.node) {
             self.gave_way_in = Some(self.term());

@@ -331,6 +331,23 @@ fn a_switch_names_a_standby_that_has_been_down_for_long_as_unresponsive() {
     assert!(status.contains(&reason), "{status}");
 }
 
+/// Waiting helps with a standby that is only slow, so the operator must not be sent to look for one that is down.
+#[test]
+fn the_status_names_a_connected_standby_that_is_behind_as_not_caught_up() {
+    let mut venue = Venue::with_standby();
+    let leader = venue.cluster.await_leader();
+    venue.cluster.nodes[STANDBY].hanging = Some(AgentName::Journal);
+    venue.trade();
+    let cluster = &mut venue.cluster;
+    cluster.run_for(LONG);
+    let status = cluster.view(leader).switch_refused.unwrap();
+    assert!(status.contains("node 4 has not caught up yet"), "{status}");
+    cluster.nodes[STANDBY].hanging = None;
+    // A node counts as unhealthy for ten seconds after its fault has ended.
+    cluster.run_for(Duration::from_secs(10) + LONG);
+    assert_eq!(cluster.view(leader).switch_refused, None);
+}
+
 /// Regression: under `replicated`, a switch to a site with one node left acknowledged orders in the memory of one
 /// machine.
 #[test]

@@ -138,21 +138,21 @@ pub fn next_break_ns(config: &DayConfig, now_ns: u64) -> Option<u64> {
 /// Formats a timestamp in the venue's time zone.
 pub fn clock_text(config: &DayConfig, at_ns: u64) -> String {
     let at = Timestamp::from_nanosecond(i128::from(at_ns)).unwrap_or(Timestamp::MAX);
-    let zoned = at.to_zoned(config.time_zone.zone());
+    let zoned = at.to_zoned_datetime(config.time_zone.zone());
     zoned.strftime("%Y-%m-%d %H:%M:%S %Z").to_string()
 }
 
 /// The calendar's date at `now_ns`, as YYYYMMDD.
 fn calendar_date(config: &DayConfig, now_ns: u64) -> Option<u32> {
     let now = Timestamp::from_nanosecond(i128::from(now_ns)).ok()?;
-    Some(number_of(now.to_zoned(config.time_zone.zone()).date()))
+    Some(number_of(now.to_zoned_datetime(config.time_zone.zone()).date()))
 }
 
 /// The timestamp of local time `at`. A time in a DST gap is shifted forward by the length of the
 /// gap.
 fn instant(date: Date, at: TimeOfDay, zone: &TimeZone) -> Option<u64> {
     let clock = date.at(0, 0, 0, 0).checked_add(i64::from(at.ms()).milliseconds());
-    let zoned = zone.to_zoned(clock.ok()?).ok()?;
+    let zoned = zone.to_zoned_datetime(clock.ok()?).ok()?;
     u64::try_from(zoned.timestamp().as_nanosecond()).ok()
 }
 

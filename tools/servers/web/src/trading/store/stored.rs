@@ -20,13 +20,15 @@ pub trait Stored: Serialize + DeserializeOwned {
 }
 
 pub fn encode(value: &impl Stored) -> Vec<u8> {
-    postcard::to_extend(value, Vec::with_capacity(192)).expect("a vector takes any value")
+    let mut bytes = Vec::with_capacity(192);
+    postcard::to_extend(value, &mut bytes).expect("a vector takes any value");
+    bytes
 }
 
 /// Decodes the value at the start of `bytes`, and ignores the rest.
 pub fn decode<T: Stored>(bytes: &[u8]) -> Result<T, Error> {
-    match postcard::from_bytes::<T>(bytes) {
-        Ok(value) if value.is_in_range() => Ok(value),
+    match postcard::take_from_bytes::<T>(bytes) {
+        Ok((value, _)) if value.is_in_range() => Ok(value),
         Ok(_) => Err(Error::Corrupted("a row has a number that is out of range".to_owned())),
         Err(error) => Err(Error::Corrupted(format!("a row cannot be decoded: {error}"))),
     }

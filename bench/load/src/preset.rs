@@ -62,9 +62,10 @@ impl Preset {
     /// Writes a cluster of `count` voters with free loopback addresses.
     pub fn cluster(binary: &Path, dir: &Path, count: usize) -> Result<Self> {
         let addresses = free_addresses(3 * count + 1)?;
-        let hosts = Vec::from_iter(addresses.chunks_exact(3).map(|ports| format!("{}/{}", ports[0], ports[1])));
+        let (nodes, _) = addresses.as_chunks::<3>();
+        let hosts = Vec::from_iter(nodes.iter().map(|ports| format!("{}/{}", ports[0], ports[1])));
         let mut preset = Self::init(binary, dir, &hosts, &addresses[3 * count].to_string())?;
-        for (node, ports) in preset.nodes.iter_mut().zip(addresses.chunks_exact(3)) {
+        for (node, ports) in preset.nodes.iter_mut().zip(nodes) {
             node.move_feed(ports[2])?;
         }
         Ok(preset)

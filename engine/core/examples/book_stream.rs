@@ -51,7 +51,7 @@ fn main() {
     let bounds = BookCapacity { orders_max: 1 << 16, levels_max: 1 << 12 };
     let mut book = OrderBook::new(bounds);
     let mut tape = Tape::default();
-    let refused = stream.chunks_exact(24).filter(|record| !play(&mut book, record, &mut tape)).count();
+    let refused = stream.as_chunks::<24>().0.iter().filter(|record| !play(&mut book, *record, &mut tape)).count();
     println!("{} trades, quantity {}, {refused} refused", tape.trades, tape.quantity);
     let bid = book.best(Side::Buy);
     let ask = book.best(Side::Sell);

@@ -198,7 +198,7 @@ impl Message {
         bytes[3] = raw.flags;
         bytes[4..6].copy_from_slice(&raw.health.to_le_bytes());
         bytes[8..16].copy_from_slice(&self.term.0.to_le_bytes());
-        for (slot, number) in bytes[16..].chunks_exact_mut(8).zip(raw.numbers) {
+        for (slot, number) in bytes[16..].as_chunks_mut::<8>().0.iter_mut().zip(raw.numbers) {
             slot.copy_from_slice(&number.to_le_bytes());
         }
         bytes

@@ -281,7 +281,7 @@ fn rebuilds_its_orders_after_a_gap() {
 
 #[test]
 fn a_listing_of_one_customer_neither_begins_nor_ends_a_restatement() {
-    let [begin, end] = [b'B', b'E'].map(|letter| {
+    let [begin, end] = b"BE".map(|letter| {
         let mut options = AppendageBuffer::new();
         options.push(OptionTag::OPEN_ORDERS, letter).expect("fits").push(OptionTag::FIRM, *b"ANN ").expect("fits");
         encoded(|out| AccountQueryResponse { timestamp: 1, next_user_ref_num: 4 }.encode(options.appendage(), out))
@@ -299,7 +299,7 @@ fn user_refs_wrap_around_and_skip_live_orders() {
     let mut trader = Trader::new(TraderLimits::default(), false);
     trader.handle_logged_in(7);
     catch_up(&mut trader, u32::MAX);
-    let [begin, end] = [b'B', b'E'].map(|letter| mark(u32::MAX, letter));
+    let [begin, end] = b"BE".map(|letter| mark(u32::MAX, letter));
     receive_all(&mut trader, &[begin, open_order(1, 1), open_order(3, 1), end]);
     assert_eq!([(); 3].map(|()| enter(&mut trader)), [u32::MAX, 2, 4]);
     // A leader that has seen none of them does not set the trader back.

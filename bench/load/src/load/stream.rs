@@ -338,7 +338,7 @@ mod tests {
     #[test]
     fn each_of_several_sessions_crosses_on_one_side_in_every_market() {
         let mut requests = requests(1, 4);
-        for (session, side) in [b'B', b'S', b'B', b'S'].into_iter().enumerate() {
+        for (session, side) in b"BSBS".iter().copied().enumerate() {
             let mut crosses = crosses(&mut requests, session, 200);
             crosses.sort_unstable();
             crosses.dedup();
@@ -350,7 +350,7 @@ mod tests {
     fn a_lone_session_buys_and_sells_in_turn() {
         let crosses = crosses(&mut requests(1, 1), 0, 1_000);
         let sides = Vec::from_iter(crosses.iter().filter(|it| it.1 == MARKETS[0].symbol).map(|it| it.0));
-        assert!(sides.len() > 20 && sides.chunks_exact(2).all(|pair| pair == b"BS"), "{sides:?}");
+        assert!(sides.len() > 20 && sides.as_chunks().0.iter().all(|pair| pair == b"BS"), "{sides:?}");
     }
 
     #[test]

@@ -257,7 +257,7 @@ impl<S: Storage> CatchUpReader<S> {
         // If the reader found nothing, the batch at its position may have been truncated. So it is
         // not reused.
         let stop = reader.tail().position;
-        self.reader = Some(reader).filter(|_| !found.ends.is_empty());
+        self.reader = (!found.ends.is_empty()).then_some(reader);
         Ok((found, stop))
     }
 

@@ -203,8 +203,8 @@ fn fruitless_cancels(count: u16) -> impl Iterator<Item = Command> {
 fn delayed_cancel((kind, session, ..): Draw) -> Vec<Command> {
     let side = b"BS"[usize::from(kind % 2)];
     let cancel = match kind % 5 {
-        0 => [b'K', b'E'].map(|state| set_entry_state(b'S', session, state)).into(),
-        1 => [b'K', b'E'].map(|state| set_entry_state(b'F', session.min(2), state)).into(),
+        0 => b"KE".map(|state| set_entry_state(b'S', session, state)).into(),
+        1 => b"KE".map(|state| set_entry_state(b'F', session.min(2), state)).into(),
         2 => vec![operator(OperatorMassCancel { instrument: 1, ..ALL })],
         3 => vec![operator(OperatorMassCancel { side, ..ALL })],
         _ => vec![operator(OperatorMassCancel { session, side, ..ALL })],

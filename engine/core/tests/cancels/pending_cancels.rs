@@ -126,7 +126,7 @@ impl Tally {
 #[test]
 fn every_cancel_takes_effect_at_once_and_spares_later_orders() {
     use CancelReason::{Supervisory, System, User};
-    let kill_and_enable = |scope, id| Vec::from([b'K', b'E'].map(|state| set_entry_state(scope, id, state)));
+    let kill_and_enable = |scope, id| Vec::from(b"KE".map(|state| set_entry_state(scope, id, state)));
     let protection = SetProtection {
         window: 1_000,
         quantity_max: 0,

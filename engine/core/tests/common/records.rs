@@ -104,7 +104,7 @@ impl Records {
     }
 
     pub fn push(&mut self, record: &[u8]) {
-        let words = record.chunks_exact(8).map(|word| u64::from_ne_bytes(word.try_into().unwrap()));
+        let words = record.as_chunks().0.iter().map(|word| u64::from_ne_bytes(*word));
         self.words.extend(words);
         self.count += 1;
     }
@@ -115,8 +115,8 @@ impl Records {
         let length = self.words.len() * 8;
         let mut buffer = vec![0u8; length + 8];
         let at = buffer.as_ptr().align_offset(8);
-        for (word, bytes) in self.words.iter().zip(buffer[at..].chunks_exact_mut(8)) {
-            bytes.copy_from_slice(&word.to_ne_bytes());
+        for (word, bytes) in self.words.iter().zip(buffer[at..].as_chunks_mut().0) {
+            *bytes = word.to_ne_bytes();
         }
         f(&buffer[at..at + length])
     }

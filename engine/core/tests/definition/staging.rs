@@ -157,7 +157,7 @@ fn random_definition(random: &mut Random) -> Command {
             order_quantity_max: 50,
             open_orders_max: 0,
             id,
-            scope: [b'S', b'F'][below(2) as usize],
+            scope: b"SF"[below(2) as usize],
             _reserved: [0; 3],
         }),
         _ if below(2) == 0 => risk_bounds(below(3), 0, 0),

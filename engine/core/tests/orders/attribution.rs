@@ -105,7 +105,7 @@ fn level_0_streams_are_unchanged() {
         let mut commands = vec![activate(FEATURE, 1), set_protocol_level(2, level)];
         for number in 1..=30 {
             let session = 1 + number % 3;
-            let side = [b'B', b'S'][number as usize / 2 % 2];
+            let side = b"BS"[number as usize / 2 % 2];
             commands.push(order(session, number, side, shows(number)));
         }
         driver.send(&commands)

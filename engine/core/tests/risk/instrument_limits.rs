@@ -74,7 +74,7 @@ fn a_contract_settles_only_within_its_range() {
 
 #[test]
 fn the_highest_order_is_found_on_either_side_and_behind_market_orders() {
-    for side in [b'B', b'S'] {
+    for side in *b"BS" {
         let mut driver = limited_venue();
         driver.send(&[set_state(1, b'H'), set_state(1, b'P')]);
         for (number, price) in (1..).zip([100, 12_000, 11_000, 0x7FFF_FFFF]) {

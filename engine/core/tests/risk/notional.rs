@@ -36,7 +36,7 @@ fn limits(scope: u8, id: u32, (order_notional_max, open_notional_max): (u64, u64
 /// Runs a scenario under each kind of notional limit. Session 1 may trade 100,000: 10 at 10,000.
 /// The scenario receives the expected reject reason.
 fn under_each_limit(scenario: impl Fn(&mut Driver, &str)) {
-    for scope in [b'S', b'F'] {
+    for scope in *b"SF" {
         for (values, reason) in [((100_000, 0), "0x30"), ((0, 100_000), "0x1F")] {
             let mut driver = venue();
             driver.send(&[limits(scope, 1, values)]);

@@ -268,11 +268,10 @@ fn removed_node_with_lowest_id_exits_on_return() {
     cluster.nodes[0].running = None;
     let request = Command::RemoveNode(RemoveNode { node: 1 });
     trade_until(&mut cluster, &mut clients, &mut trades, &request, ChangeState::Done);
-    for at in 1..4 {
-        let members = &mut cluster.nodes[at].config.cluster.nodes;
-        members.retain(|member| member.node != 1);
-        cluster.nodes[at].running = None;
-        cluster.nodes[at].start();
+    for node in &mut cluster.nodes[1..4] {
+        node.config.cluster.nodes.retain(|member| member.node != 1);
+        node.running = None;
+        node.start();
     }
     cluster.await_leader();
     cluster.nodes[0].may_exit = true;

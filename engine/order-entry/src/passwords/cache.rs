@@ -300,7 +300,7 @@ fn read_entries(file: &File) -> io::Result<BTreeMap<u32, CachedLogin>> {
     let mut entries = BTreeMap::new();
     for first in (0..STREAM_SESSIONS_MAX as u32).step_by(SESSIONS_PER_READ) {
         let length = read_up_to(file, HEADER + first as usize * ENTRY, &mut bytes)?;
-        let read = (first..).zip(bytes[..length].chunks_exact(ENTRY));
+        let read = (first..).zip(bytes[..length].as_chunks::<ENTRY>().0);
         entries.extend(read.filter_map(|(session, entry)| Some((session, decode(entry)?))));
         if length < bytes.len() {
             break;

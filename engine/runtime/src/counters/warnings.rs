@@ -71,8 +71,8 @@ impl WarningWriter {
 
 /// The complete warnings in a copy of the file, oldest first.
 pub(super) fn parse(words: &[u64]) -> Vec<Warning> {
-    let slots = words[WARNINGS_AT..SERIES_AT].chunks_exact(WARNING_WORDS);
-    let mut warnings: Vec<_> = slots.filter_map(parse_slot).collect();
+    let (slots, _) = words[WARNINGS_AT..SERIES_AT].as_chunks::<WARNING_WORDS>();
+    let mut warnings: Vec<_> = slots.iter().filter_map(|slot| parse_slot(slot)).collect();
     warnings.sort_by_key(|warning| warning.number);
     warnings
 }

@@ -13,7 +13,6 @@ pub fn get_array<const N: usize>(bytes: &[u8], offset: usize) -> [u8; N] {
 
 /// Whether every byte is zero; fast enough to run over whole segments.
 pub fn all_zero(bytes: &[u8]) -> bool {
-    let mut chunks = bytes.chunks_exact(64);
-    chunks.by_ref().all(|chunk| chunk.iter().fold(0, |sum, byte| sum | byte) == 0)
-        && chunks.remainder().iter().all(|byte| *byte == 0)
+    let (chunks, rest) = bytes.as_chunks::<64>();
+    chunks.iter().all(|chunk| chunk.iter().fold(0, |sum, byte| sum | byte) == 0) && rest.iter().all(|byte| *byte == 0)
 }

@@ -32,7 +32,7 @@ impl Verifier {
     /// one is damaged.
     fn take<'a>(&mut self, bytes: &'a [u8], id: (ClusterId, u64)) -> Option<&'a [u8]> {
         let mut taken = 0;
-        for block in bytes.chunks_exact(BLOCK) {
+        for block in bytes.as_chunks::<BLOCK>().0 {
             if self.is_complete() {
                 break;
             }

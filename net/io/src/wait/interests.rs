@@ -43,7 +43,6 @@ impl Interests {
     }
 
     /// The descriptors, in the order in which they were added.
-    #[must_use]
     pub fn descriptors(&self) -> impl ExactSizeIterator<Item = RawFd> {
         self.polled.iter().map(|polled| polled.fd)
     }

@@ -170,7 +170,7 @@ pub mod peer_link {
             let mut content = vec![0; MESSAGE_LENGTH];
             content[2] = kind;
             content[8] = 3;
-            for word in content[16..].chunks_exact_mut(8) {
+            for word in content[16..].as_chunks_mut::<8>().0 {
                 word[0] = 2;
             }
             content

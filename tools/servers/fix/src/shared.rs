@@ -28,7 +28,7 @@ impl Shared {
     pub fn warn(&self, text: fmt::Arguments) {
         let now_ns = Now::read().monotonic_ns;
         let take = |next_ns| (now_ns >= next_ns).then_some(now_ns + SECOND_NS / 10);
-        if self.next_warning_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok() {
+        if self.next_warning_ns.try_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok() {
             tracing::warn!("{text}");
         }
     }

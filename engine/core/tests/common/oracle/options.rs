@@ -72,13 +72,13 @@ impl Read {
         self.integer(9) != 0
             || self.letter(10, b'L') != b'L'
             || self.integer(11) != 0
-            || ![b'P', b'N'].contains(&self.letter(12, b'N'))
+            || !b"PN".contains(&self.letter(12, b'N'))
             || self.values.get(&203).is_some_and(|mode| !b"NOBD".contains(&mode[0]))
             || self.letter(17, b' ') != b' '
-            || !(professional || [b'R', b'N', b' '].contains(&self.letter(4, b' ')))
-            || ![b'Y', b'N', b' '].contains(&self.letter(16, b' '))
-            || ![b'Y', b'N'].contains(&self.letter(25, b'N'))
-            || ![b'Y', b'N'].contains(&self.letter(205, b'N'))
-            || ![b'N', b'S', b'T'].contains(&self.letter(201, b'N'))
+            || !(professional || b"RN ".contains(&self.letter(4, b' ')))
+            || !b"YN ".contains(&self.letter(16, b' '))
+            || !b"YN".contains(&self.letter(25, b'N'))
+            || !b"YN".contains(&self.letter(205, b'N'))
+            || !b"NST".contains(&self.letter(201, b'N'))
     }
 }

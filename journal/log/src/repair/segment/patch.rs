@@ -170,7 +170,7 @@ impl Patches {
             read(window, begin, found)?;
             chunk.copy_from_slice(found);
             let offsets = (begin..).step_by(BLOCK_LENGTH as usize);
-            for (offset, block) in offsets.zip(chunk.chunks_exact_mut(BLOCK_LENGTH as usize)) {
+            for (offset, block) in offsets.zip(chunk.as_chunks_mut::<{ BLOCK_LENGTH as usize }>().0) {
                 // The rest of the block may hold intact batches that only this read has failed to return.
                 let is_partial = self.overlay(offset, block) < BLOCK_LENGTH;
                 if is_running && is_partial && offset < writable && window.is_unreadable(offset, offset + 1) {

@@ -80,7 +80,7 @@ impl Busy {
                 let modify = ModifyOrder {
                     user_ref_num: old,
                     quantity: 100 * (1 + self.random.below(6) as u32),
-                    side: [b'B', b'S', b'T', b'E'][self.random.below(4) as usize],
+                    side: b"BSTE"[self.random.below(4) as usize],
                     _reserved: [0; 7],
                 };
                 self.put(self.source(session), &modify, &[]);
@@ -121,7 +121,7 @@ impl Busy {
             symbol: if self.random.chance(500) { *b"LKSA    " } else { *b"LKSB    " },
             user_ref_num: self.next(session),
             quantity: 100 * (1 + self.random.below(8) as u32),
-            side: [b'B', b'B', b'S', b'T'][self.random.below(4) as usize],
+            side: b"BBST"[self.random.below(4) as usize],
             time_in_force: match (good_till, immediate) {
                 (true, _) => b'6',
                 (_, true) => b'3',

@@ -115,8 +115,8 @@ fn assert_nothing_lost(mut cluster: Cluster) {
     (1..=ORDERS).for_each(|user_ref| drop(client.receive_for(b'C', user_ref)));
     client.message(&bid(ORDERS + 1));
     client.receive_for(b'A', ORDERS + 1);
-    for at in 0..NODES {
-        wait_until("no damage", || cluster.nodes[at].counter(CounterId::DamagedFiles) == 0);
+    for node in &cluster.nodes[..NODES] {
+        wait_until("no damage", || node.counter(CounterId::DamagedFiles) == 0);
     }
     for at in 0..NODES {
         cluster.stop(at).expect("an exit");

@@ -185,7 +185,7 @@ pub fn trade(clients: &mut [Raw], user_ref: u32) {
         client.message(&cancel(user_ref));
     }
     for client in clients {
-        for letter in [b'A', b'C'] {
+        for letter in *b"AC" {
             let (_, response) = client.receive();
             assert_eq!((response[0], user_ref_of(&response)), (letter, Some(user_ref)));
         }

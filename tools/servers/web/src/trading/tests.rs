@@ -80,7 +80,7 @@ fn another_instances_restatement_does_not_complete_the_history() {
     script.session.handle_disconnect();
     script.log_in(0);
     script.answer_query(OptionTag::USER_REF_IDX, MARKER + 1, 1);
-    for mark in [b'B', b'E'] {
+    for mark in *b"BE" {
         script.answer_query(OptionTag::OPEN_ORDERS, mark, 1);
     }
     assert_ne!(script.session.phase, Phase::Ready);

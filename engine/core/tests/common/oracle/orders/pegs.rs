@@ -51,7 +51,7 @@ impl Oracle {
         if state != b'T' || terms.cross_type != b'N' {
             return Err(RejectReason::PeggingNotAllowed);
         }
-        if ![b'R', b'P', b'M'].contains(&peg.kind) {
+        if !b"RPM".contains(&peg.kind) {
             return Err(RejectReason::InvalidPegType);
         }
         let tick = self.instruments[&terms.instrument].tick_size;

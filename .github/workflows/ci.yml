@@ -45,13 +45,6 @@ jobs:
         with:
           command: check advisories
 
-  minimum-rust:
-    runs-on: ubuntu-24.04
-    steps:
-      - uses: actions/checkout@v4
-      - run: rustup default "$(awk -F'"' '/^rust-version/ { print $2 }' Cargo.toml)"
-      - run: cargo build --workspace --all-targets --locked
-
   nightly-parts:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04

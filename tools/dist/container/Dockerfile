@@ -1,5 +1,5 @@
 # The build context is the repository's root: docker build --file tools/dist/container/Dockerfile --tag lockstep .
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /source
 COPY . .
 # .cargo/config.toml links statically, and puts the binary below the name of the target.

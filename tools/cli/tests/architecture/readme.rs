@@ -27,6 +27,18 @@ fn the_readme_states_the_current_values() {
     }
 }
 
+/// CI fails with any compiler but the one that recorded the instruction counts, so it proves that this version works.
+#[test]
+fn ci_and_the_image_use_the_minimum_rust_version() {
+    let version = env!("CARGO_PKG_RUST_VERSION");
+    for (path, statement) in [
+        ("bench/ratchet.txt", format!("compiler rustc {version}.")),
+        ("tools/dist/container/Dockerfile", format!("FROM rust:{version}-")),
+    ] {
+        assert!(read(path).contains(&statement), "{path} does not say {statement:?}");
+    }
+}
+
 #[test]
 fn the_test_of_each_promise_exists() {
     let page = read("docs/design/promises.md");

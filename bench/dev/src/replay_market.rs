@@ -265,6 +265,7 @@ mod tests {
     use crate::market::lobster::LobsterError;
     use clap::Parser;
     use lockstep_bench::runner::Verdict;
+    use std::assert_matches;
 
     fn parse(line: &str) -> Result<Arguments, clap::Error> {
         Arguments::try_parse_from(std::iter::once("bench").chain(line.split_whitespace()))
@@ -304,6 +305,6 @@ mod tests {
         assert_eq!(verdict("--limit 1").0, Verdict::Invalid);
         let missing = parse("replay-market absent_message.csv").expect("valid");
         let error = crate::run(&missing, &mut Vec::new()).expect_err("no such file");
-        assert!(matches!(error.downcast_ref(), Some(LobsterError::Read { .. })), "{error}");
+        assert_matches!(error.downcast_ref(), Some(LobsterError::Read { .. }), "{error}");
     }
 }

@@ -21,6 +21,7 @@ use lockstep_net::{AnyDriver, DriverKind, Limits};
 use lockstep_record::{Price, Quantity, SessionId, Side};
 use lockstep_venue_runner::random::Random;
 use lockstep_wire::soup::Login;
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -171,7 +172,7 @@ fn check_accounts(traders: &Traders<AnyDriver>, durable: &Durable) {
 fn requests_before_the_trader_is_ready_are_refused() {
     let mut traders = traders(DriverKind::Auto);
     let error = traders.cancel(0, 1, Quantity::ZERO).expect_err("not connected");
-    assert!(matches!(error, RequestError::NotReady { trader: 0, phase: Phase::Down }), "{error}");
+    assert_matches!(error, RequestError::NotReady { trader: 0, phase: Phase::Down }, "{error}");
 }
 
 #[test]

@@ -352,6 +352,7 @@ mod tests {
     use lockstep_record::{Quantity, Side};
     use lockstep_wire::ouch::Outbound;
     use lockstep_wire::soup::split_server;
+    use std::assert_matches;
 
     fn responses(encode: impl FnOnce(&mut [u8]) -> usize) -> Vec<Vec<u8>> {
         let mut request = [0; 64];
@@ -390,16 +391,16 @@ mod tests {
     fn responses_match_venue_sizes_and_user_refs() {
         let got = responses(enter(false));
         assert_eq!(got.iter().map(Vec::len).collect::<Vec<_>>(), [64]);
-        assert!(matches!(Outbound::parse(&got[0]), Ok(Outbound::Accepted(a)) if a.user_ref_num() == 77));
+        assert_matches!(Outbound::parse(&got[0]), Ok(Outbound::Accepted(a)) if a.user_ref_num() == 77);
         let got = responses(enter(true));
         assert_eq!(got.iter().map(Vec::len).collect::<Vec<_>>(), [64, 36]);
-        assert!(matches!(Outbound::parse(&got[1]), Ok(Outbound::Executed(e)) if e.user_ref_num() == 77));
+        assert_matches!(Outbound::parse(&got[1]), Ok(Outbound::Executed(e)) if e.user_ref_num() == 77);
         let got = responses(|out| encode_cancel(78, Quantity::ZERO, out));
         assert_eq!(got.iter().map(Vec::len).collect::<Vec<_>>(), [18]);
-        assert!(matches!(Outbound::parse(&got[0]), Ok(Outbound::Canceled(c)) if c.user_ref_num() == 78));
+        assert_matches!(Outbound::parse(&got[0]), Ok(Outbound::Canceled(c)) if c.user_ref_num() == 78);
         let got = responses(|out| encode_replace(78, 79, Quantity(1), Price(1), TimeInForce::Day, out));
         assert_eq!(got.iter().map(Vec::len).collect::<Vec<_>>(), [68]);
-        assert!(matches!(Outbound::parse(&got[0]), Ok(Outbound::Replaced(r)) if r.user_ref_num() == 79));
+        assert_matches!(Outbound::parse(&got[0]), Ok(Outbound::Replaced(r)) if r.user_ref_num() == 79);
         let got = responses(encode_account_query);
         assert_eq!(got.iter().map(Vec::len).collect::<Vec<_>>(), [13]);
     }

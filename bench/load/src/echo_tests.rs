@@ -13,6 +13,7 @@ use crate::measure::thread::Idle;
 use lockstep_net::probe;
 use lockstep_net::{DriverKind, Limits};
 use lockstep_wire::soup::Login;
+use std::assert_matches;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -191,7 +192,7 @@ fn closed_port_and_invalid_options_are_typed_errors() {
     let address = listener.local_addr().expect("address");
     drop(listener);
     let options = load_options(address, DriverKind::Auto, 1);
-    assert!(matches!(run(&options), Err(LoadError::Ended { session: 0, .. })));
+    assert_matches!(run(&options), Err(LoadError::Ended { session: 0, .. }));
     let mutations: [fn(&mut LoadOptions); 4] = [
         |options| options.pace = Pace::Rate { per_s: 0 },
         |options| options.pace = Pace::Window { requests: 1_001 },
@@ -201,7 +202,7 @@ fn closed_port_and_invalid_options_are_typed_errors() {
     for mutate in mutations {
         let mut options = load_options(address, DriverKind::Auto, 1);
         mutate(&mut options);
-        assert!(matches!(run(&options), Err(LoadError::Option { .. })));
+        assert_matches!(run(&options), Err(LoadError::Option { .. }));
     }
 }
 

@@ -192,6 +192,7 @@ pub fn connect_within(path: &Path, timeout: Duration) -> io::Result<UnixStream> 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
     use std::os::unix::net::UnixListener;
 
     /// Regression: a node hung, and `halt` blocked for a minute without reporting whether the
@@ -204,10 +205,10 @@ mod tests {
         let timeout = Duration::from_millis(20);
         let mut client = AdminClient::connect_within(&path, timeout).unwrap();
         let sent = client.execute(Command::ShowDay, None).unwrap_err();
-        assert!(matches!(sent, ClientError::NoResponse { .. }), "{sent}");
+        assert_matches!(sent, ClientError::NoResponse { .. }, "{sent}");
         // A request larger than the socket buffer cannot have been delivered completely.
         let note = "x".repeat(4 << 20);
         let stuck = client.execute(Command::ShowDay, Some(&note)).unwrap_err();
-        assert!(matches!(stuck, ClientError::NotSent { .. }), "{stuck}");
+        assert_matches!(stuck, ClientError::NotSent { .. }, "{stuck}");
     }
 }

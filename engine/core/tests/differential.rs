@@ -19,6 +19,7 @@ use lockstep_test_support::sized;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestError, TestRng, TestRunner};
+use std::assert_matches;
 
 const STREAM_LENGTH: usize = 400;
 /// Maximum number of records in a batch: several times the machine's prefetch distance.
@@ -735,7 +736,7 @@ fn detects_each_injected_fault_of_expiry() {
             let coverage = run_sliced(&steps, &sizes, Mix::All, fault);
             coverage.map(|_| ()).map_err(TestCaseError::fail)
         });
-        assert!(matches!(outcome, Err(TestError::Fail(..))), "{fault:?} was not detected");
+        assert_matches!(outcome, Err(TestError::Fail(..)), "{fault:?} was not detected");
     }
 }
 
@@ -775,7 +776,7 @@ fn detects_each_injected_fault() {
             streams.set(streams.get() + 1);
             run(&steps, &[1], mix, fault).map(|_| ()).map_err(TestCaseError::fail)
         });
-        assert!(matches!(outcome, Err(TestError::Fail(..))), "{fault:?} was not detected");
+        assert_matches!(outcome, Err(TestError::Fail(..)), "{fault:?} was not detected");
         println!("{fault:?}: detected by stream {}", streams.get());
     }
 }

@@ -5,6 +5,7 @@ use lockstep_core::{ApplyError, Capacity, StateMachine};
 use lockstep_record::batch::BatchKind;
 use lockstep_record::event::*;
 use lockstep_record::*;
+use std::assert_matches;
 
 #[test]
 fn limits_above_node_capacity_stop_the_node() {
@@ -83,16 +84,16 @@ fn unknown_records_follow_their_policy() {
     assert_eq!(driver.machine.counters().refused, refused + 2);
     let halted =
         |kind, version, body| venue().try_apply(BatchKind::Commands, &raw(kind, version, 2, body)).unwrap_err();
-    assert!(matches!(halted(999, 1, 8), ApplyError::HaltPolicy { kind: Kind(999), version: 1, .. }));
-    assert!(matches!(halted(68, 9, 32), ApplyError::HaltPolicy { version: 9, .. }));
+    assert_matches!(halted(999, 1, 8), ApplyError::HaltPolicy { kind: Kind(999), version: 1, .. });
+    assert_matches!(halted(68, 9, 32), ApplyError::HaltPolicy { version: 9, .. });
     // A known kind and version with a different body is corruption, not schema evolution.
-    assert!(matches!(halted(68, 1, 40), ApplyError::BodyLength { length: 40, .. }));
+    assert_matches!(halted(68, 1, 40), ApplyError::BodyLength { length: 40, .. });
     let mut records = Records::default();
     let mut order = command(1, 1, enter(1, b'B', 1, 100));
     order.parts.push((500, Policy::Halt, vec![]));
     order.write(&mut records);
     let error = driver.try_apply(BatchKind::Commands, &records).unwrap_err();
-    assert!(matches!(error, ApplyError::HaltPart { tag: 500, .. }));
+    assert_matches!(error, ApplyError::HaltPart { tag: 500, .. });
 }
 
 /// Regression: a leader with a newer release wrote requests of a new kind with the reject policy.

@@ -4,6 +4,7 @@
 
 use clap::Parser;
 use lockstep_sim::cli::{Failure, SimArguments, run};
+use std::assert_matches;
 
 #[derive(Parser)]
 struct Arguments {
@@ -63,6 +64,6 @@ fn a_batch_continues_until_a_gateway_has_resumed() {
     let mut out = [0; 512];
     let result = run(&arguments.sim, &[], &mut &mut out[..]);
     let out = String::from_utf8_lossy(&out);
-    assert!(matches!(result, Err(Failure::Io(_))), "{result:?}");
+    assert_matches!(result, Err(Failure::Io(_)));
     assert!(out.contains("a gateway's resume, a stale request; running more seeds"), "{out}");
 }

@@ -4,6 +4,7 @@ use lockstep_wire::ouch::Appendage;
 use lockstep_wire::ouch::outbound::{
     Accepted, AccountQueryResponse, Canceled, Executed, Modified, PriorityUpdate, Rejected, Replaced,
 };
+use std::assert_matches;
 
 fn accepted(user_ref_num: u32, side: u8, quantity: u32, state: u8) -> Accepted {
     Accepted {
@@ -130,7 +131,7 @@ fn applies_modifies_and_priority_updates() {
     let modified = |side, quantity| Modified { timestamp: 1, user_ref_num: 1, side, quantity };
     apply!(orders, modified(b'T', 8)).expect("consistent");
     assert_eq!(orders.get(ID).map(|order| order.open), Some(Quantity(8)));
-    assert!(matches!(apply!(orders, modified(b'T', 9)), Err(OrderStateError::MoreThanOpen { .. })));
+    assert_matches!(apply!(orders, modified(b'T', 9)), Err(OrderStateError::MoreThanOpen { .. }));
     assert_eq!(apply!(orders, modified(b'?', 8)), Err(OrderStateError::Side { id: ID, side: b'?' }));
     let update = PriorityUpdate {
         timestamp: 1,

@@ -4,6 +4,7 @@ use lockstep_net::CloseReason;
 use lockstep_record::{OrderReference, Price, Quantity, Side};
 use lockstep_wire::ouch::outbound::{AccountQueryResponse, Canceled, OpenOrder, Rejected, SystemEvent};
 use lockstep_wire::ouch::{Appendage, AppendageBuffer, Inbound};
+use std::assert_matches;
 
 fn query_response(next_user_ref_num: u32) -> Vec<u8> {
     let message = AccountQueryResponse { timestamp: 1, next_user_ref_num };
@@ -129,7 +130,7 @@ fn the_answer_to_another_logins_order_is_an_error_and_settles_no_other_request()
     reconnect(&mut trader);
     let other = Rejected { timestamp: 1, user_ref_num: taken, reason: 15, client_order_id: *b"another login " };
     let error = receive(&mut trader, &encoded(|out| other.encode(Appendage::ABSENT, out))).expect_err("it differs");
-    assert!(matches!(error, TraderError::AnswerDiffers { error: AnswerDiffers { user_ref: 7 }, .. }), "{error}");
+    assert_matches!(error, TraderError::AnswerDiffers { error: AnswerDiffers { user_ref: 7 }, .. }, "{error}");
     catch_up(&mut trader, free);
     assert_eq!(resolve(&mut trader, 0), format!("X 3, not executed {passed}, O {free}, X 0"));
 }
@@ -139,14 +140,14 @@ fn errors_include_the_sequence_number() {
     let mut trader = Trader::new(TraderLimits::default(), false);
     trader.handle_logged_in(1);
     let gap = trader.handle_message(2, &query_response(1)).expect_err("gap");
-    assert!(matches!(gap, TraderError::Stream { number: 2, .. }), "{gap}");
+    assert_matches!(gap, TraderError::Stream { number: 2, .. }, "{gap}");
     let unreadable = trader.handle_message(1, b"?").expect_err("no OUCH");
-    assert!(matches!(unreadable, TraderError::Malformed { number: 1, .. }), "{unreadable}");
+    assert_matches!(unreadable, TraderError::Malformed { number: 1, .. }, "{unreadable}");
     let canceled = Canceled { timestamp: 1, user_ref_num: 9, quantity: 1, reason: b'U' };
     let mut bytes = [0; 32];
     let length = canceled.encode(Appendage::ABSENT, &mut bytes);
     let unknown = trader.handle_message(2, &bytes[..length]).expect_err("no such order");
-    assert!(matches!(unknown, TraderError::OrderState { number: 2, .. }), "{unknown}");
+    assert_matches!(unknown, TraderError::OrderState { number: 2, .. }, "{unknown}");
 }
 
 #[test]

@@ -4,6 +4,7 @@
 
 use lockstep_net::probe;
 use lockstep_net::{AnyDriver, Driver, DriverKind, Limits, NetError};
+use std::assert_matches;
 
 const fn statement(code: u32, k: u32) -> libc::sock_filter {
     libc::sock_filter { code: code as u16, jt: 0, jf: 0, k }
@@ -44,7 +45,7 @@ fn main() {
 
     let limits = Limits::default();
     let error = AnyDriver::new(DriverKind::IoUring, &limits).unwrap_err();
-    assert!(matches!(error, NetError::IoUring(_)), "{error}");
+    assert_matches!(error, NetError::IoUring(_), "{error}");
     assert!(error.to_string().starts_with("io_uring: "), "{error}");
     let mut driver = AnyDriver::new(DriverKind::Auto, &limits).unwrap();
     assert_eq!(driver.kind(), DriverKind::Epoll);

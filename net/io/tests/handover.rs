@@ -1,6 +1,7 @@
 //! Tests that a driver's sockets continue in another driver, or in the same one, without a lost or repeated byte or
 //! callback.
 
+use std::assert_matches;
 use std::io::{ErrorKind, Read, Write};
 
 use crate::common::{Callback, Kind, Random, TestDriver, Topology, World, pattern, small_limits};
@@ -185,7 +186,7 @@ fn no_new_connection_is_lost(kind: Kind) {
     let mut peers: Vec<_> = (0..3).map(|_| world.topology.connect(world.address)).collect();
     let stages = hand_over(&mut world);
     if kind == Kind::IoUring {
-        assert!(matches!(stages[..], [Stage::Accepted(..)]), "{stages:?}");
+        assert_matches!(stages[..], [Stage::Accepted(..)], "{stages:?}");
     }
     peers.push(world.topology.connect(world.address));
     for peer in &mut peers {

@@ -1,5 +1,6 @@
 //! Tests how connections begin: accept, connect, limits, ids, addresses; and how a driver ends.
 
+use std::assert_matches;
 use std::io::{ErrorKind, Read};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
@@ -86,7 +87,7 @@ fn outgoing_connections_beyond_the_limit_are_an_error(kind: Kind) {
     driver.connect(address).unwrap();
     driver.connect(address).unwrap();
     let error = driver.connect(address).unwrap_err();
-    assert!(matches!(error, NetError::ConnectionsFull { max: 2 }));
+    assert_matches!(error, NetError::ConnectionsFull { max: 2 });
     assert!(error.to_string().contains("raise connections_max"), "{error}");
 }
 
@@ -97,7 +98,7 @@ fn listeners_are_distinct_and_limited(kind: Kind) {
     assert_ne!(address, world.address);
     assert_ne!(address.port(), 0);
     let error = world.driver.listen(any, 8).unwrap_err();
-    assert!(matches!(error, NetError::ListenersFull { max: 2 }));
+    assert_matches!(error, NetError::ListenersFull { max: 2 });
     let (_first_peer, first_id) = world.peer();
     world.address = address;
     let (_second_peer, second_id) = world.peer();
@@ -115,7 +116,7 @@ fn an_address_in_use_is_named(kind: Kind) {
     let mut world = World::new(kind, small_limits());
     let taken = world.address;
     let error = world.driver.listen(taken, 8).unwrap_err();
-    assert!(matches!(error, NetError::Listen { address, .. } if address == taken));
+    assert_matches!(error, NetError::Listen { address, .. } if address == taken);
     assert!(error.to_string().contains(&taken.to_string()), "{error}");
     assert!(error.to_string().contains("ss -ltnp"), "{error}");
 }

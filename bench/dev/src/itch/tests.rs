@@ -12,6 +12,7 @@ use lockstep_client::request::REQUEST_LENGTH_MAX;
 use lockstep_record::Side;
 use lockstep_venue_runner::model::options::{FlowOptions, SymbolOptions};
 use lockstep_venue_runner::model::{Flow, FlowAction};
+use std::assert_matches;
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -468,11 +469,11 @@ fn corrupt_files_report_the_message_number() {
     assert_eq!(read_all(&ended).expect("a length of zero ends it").len(), 2);
     let mut short = whole.clone();
     short[1] -= 1;
-    assert!(matches!(read_all(&short), Err(ItchError::Length { number: 1, .. })));
+    assert_matches!(read_all(&short), Err(ItchError::Length { number: 1, .. }));
     let mut writer = Writer::default();
     writer.add(1, 1, Side::Buy, 0, 5);
-    assert!(matches!(read_all(&writer.bytes), Err(ItchError::Field { number: 1, .. })));
-    assert!(matches!(ItchFile::open(Path::new("/absent.itch")), Err(ItchError::Read { .. })));
+    assert_matches!(read_all(&writer.bytes), Err(ItchError::Field { number: 1, .. }));
+    assert_matches!(ItchFile::open(Path::new("/absent.itch")), Err(ItchError::Read { .. }));
 }
 
 proptest::proptest! {

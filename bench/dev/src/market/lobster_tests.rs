@@ -1,4 +1,5 @@
 use super::*;
+use std::assert_matches;
 
 fn files(messages: &str, books: &str) -> LobsterFiles {
     LobsterFiles::from_bytes(
@@ -88,7 +89,7 @@ fn bad_book_rows_name_file_row_and_field() {
     }
     let unsorted = "105,7,100,10,105,7,99,10\n";
     let error = all("1.0,1,1,1,100,1\n", unsorted).expect_err("unsorted");
-    assert!(matches!(error, LobsterError::LevelOrder { row: 1, .. }));
+    assert_matches!(error, LobsterError::LevelOrder { row: 1, .. });
 }
 
 #[test]
@@ -123,12 +124,12 @@ fn compressed_files_are_read_and_damaged_ones_are_typed_errors() {
     };
     let (path, packed) = write("X_message_1.csv.xz", "1.0,1,1,1,100,1\n");
     let missing = LobsterFiles::open(&path).expect_err("no partner");
-    assert!(matches!(missing, LobsterError::Read { .. }), "{missing}");
+    assert_matches!(missing, LobsterError::Read { .. }, "{missing}");
     write("X_orderbook_1.csv.xz", BOOK);
     let mut files = LobsterFiles::open(&path).expect("both files");
     assert!(files.next_row().expect("row").is_some());
     assert!(files.next_row().expect("end").is_none());
     std::fs::write(&path, &packed[..packed.len() / 2]).expect("damage");
     let damaged = LobsterFiles::open(&path).expect_err("truncated");
-    assert!(matches!(damaged, LobsterError::Compressed { .. }), "{damaged}");
+    assert_matches!(damaged, LobsterError::Compressed { .. }, "{damaged}");
 }

@@ -6,6 +6,7 @@ use super::super::run::run;
 use super::*;
 use crate::market::counts::{NotCompared, PlanCounts, Skip};
 use lockstep_client::request::symbol;
+use std::assert_matches;
 use std::time::Duration;
 
 fn options() -> ReplayOptions {
@@ -203,7 +204,7 @@ fn window_does_not_affect_the_result() {
 #[test]
 fn timeout_reports_the_pending_row() {
     let (report, _) = replay(DAY, Bug::Silent);
-    assert!(matches!(report.ended, Ended::Silent { row: 3 }), "{report}");
+    assert_matches!(report.ended, Ended::Silent { row: 3 }, "{report}");
 }
 
 #[test]

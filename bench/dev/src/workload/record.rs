@@ -150,6 +150,7 @@ impl TradeHash {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     const RECORD: WorkRecord =
         WorkRecord { operation: Operation::Aggress, side: Side::Sell, quantity: 0x0102_0304, id: 5, price: -2 };
@@ -180,8 +181,8 @@ mod tests {
         let error = read_file(&path).expect_err("bad operation");
         assert!(error.to_string().contains("record 1: operation"), "{error}");
         std::fs::write(&path, &bytes[..40]).expect("write");
-        assert!(matches!(read_file(&path), Err(WorkloadError::Length { length: 40, .. })));
-        assert!(matches!(read_file(&directory.path().join("none")), Err(WorkloadError::Read { .. })));
+        assert_matches!(read_file(&path), Err(WorkloadError::Length { length: 40, .. }));
+        assert_matches!(read_file(&directory.path().join("none")), Err(WorkloadError::Read { .. }));
     }
 
     proptest::proptest! {

@@ -5,6 +5,7 @@ use lockstep_journal::directory::{Acknowledged, NodeStart};
 use lockstep_journal::seal::SealKey;
 use lockstep_raft::NodeId;
 use lockstep_runtime::platform::ThisMachine;
+use std::assert_matches;
 
 /// Node 2's hello for node 1, as release 0.1.0 sends it. No two fields have the same value, so a swap changes the
 /// bytes.
@@ -88,7 +89,7 @@ fn the_first_common_key_is_used() {
 fn a_change_to_any_used_byte_fails_the_handshake() {
     let (_, opening) = open(&identity(2), &[1]);
     for at in 0..OPENING_LENGTH - size_of::<NoiseMessage>() {
-        assert!(matches!(read(&opening[..at], &[1]), Ok(None)), "{at}");
+        assert_matches!(read(&opening[..at], &[1]), Ok(None), "{at}");
         let mut wrong = opening;
         wrong[at] ^= 1;
         assert!(read(&wrong, &[1]).is_err(), "{at}");
@@ -96,7 +97,7 @@ fn a_change_to_any_used_byte_fails_the_handshake() {
     for at in (0..PREAMBLE_LENGTH).chain((PREAMBLE_LENGTH..RESPONSE_LENGTH).step_by(13)) {
         let (mut initiator, opening) = open(&identity(2), &[1]);
         let (_, mut response) = respond(&opening, &[1], &identity(1));
-        assert!(matches!(initiator.read_response(&response[..at]), Ok(None)));
+        assert_matches!(initiator.read_response(&response[..at]), Ok(None));
         response[at] ^= 1;
         assert!(initiator.read_response(&response).is_err(), "{at}");
     }

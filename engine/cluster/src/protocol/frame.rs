@@ -141,6 +141,7 @@ mod tests {
     use super::*;
     use lockstep_raft::message::Body;
     use lockstep_raft::{Term, message};
+    use std::assert_matches;
 
     fn message() -> Message {
         Message {
@@ -199,7 +200,7 @@ mod tests {
             let mut wrong = bytes.clone();
             wrong[bit / 8] ^= 1 << (bit % 8);
             let found = decode(&wrong, 7, 100);
-            assert!(matches!(found, Err(_) | Ok(None)), "{bit}: {found:?}");
+            assert_matches!(found, Err(_) | Ok(None), "{bit}: {found:?}");
         }
         let refused = decode(&bytes, 7, 66);
         assert_eq!(refused, Err(FrameError::TooLong { length: 67, max: 66 }));

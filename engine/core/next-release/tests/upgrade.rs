@@ -18,6 +18,7 @@ use lockstep_record::{BatchInfo, PartTag, Policy};
 use lockstep_testkit_core as common;
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
+use std::assert_matches;
 
 const STREAMS: usize = 24;
 const STREAM_LENGTH: usize = 300;
@@ -177,7 +178,7 @@ fn current_build_refuses_activated_feature_by_name() {
     let batch = today.batch(BatchKind::Commands, activates.count);
     let refused = activates.with(|bytes| today.machine.apply(&batch, bytes, &mut NullSink));
     let refused = refused.unwrap_err();
-    assert!(matches!(refused, ApplyError::Feature { number, .. } if number == feature().number));
+    assert_matches!(refused, ApplyError::Feature { number, .. } if number == feature().number);
     let since = batch.first_sequence.0 + 1;
     for part in ["orders_max", "release 99.1.0", &format!("record {since}")] {
         assert!(refused.to_string().contains(part), "{refused}");
@@ -199,7 +200,7 @@ fn current_build_refuses_activated_feature_by_name() {
     let Err(error) = load(&image(&later)) else {
         panic!("the current build loaded the future image");
     };
-    assert!(matches!(error, LoadError::Feature { number, .. } if number == feature().number));
+    assert_matches!(error, LoadError::Feature { number, .. } if number == feature().number);
     for part in ["orders_max", "release 99.1.0", &format!("since record {since}")] {
         assert!(error.to_string().contains(part), "{error}");
     }

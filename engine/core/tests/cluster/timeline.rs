@@ -5,6 +5,7 @@ use lockstep_record::command::*;
 use lockstep_record::event::Refusal;
 use lockstep_record::event::*;
 use lockstep_record::*;
+use std::assert_matches;
 
 const FIRST: u64 = 1 << 50;
 const OLD: &[u8; 10] = b"  20250102";
@@ -121,9 +122,9 @@ fn events_due_at_recovery_use_the_new_timeline() {
     trade(&mut driver, 2, 1);
     driver.timestamp += 1_000_000_000;
     let output = driver.start_timeline(7, FIRST);
-    assert!(matches!(output[0], Output::Control(Control::DayOpened { .. })));
+    assert_matches!(output[0], Output::Control(Control::DayOpened { .. }));
     assert_eq!(numbers(&output, 1), [1, 2], "{:?}", lines(&output));
-    assert!(matches!(breakable(&driver)[..], [number] if number >= FIRST));
+    assert_matches!(breakable(&driver)[..], [number] if number >= FIRST);
 }
 
 #[test]

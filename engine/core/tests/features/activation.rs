@@ -7,6 +7,7 @@ use lockstep_core::{ApplyError, Capacity, Feature, Features, Guard, Guarded, REG
 use lockstep_record::batch::BatchKind;
 use lockstep_record::event::*;
 use lockstep_record::*;
+use std::assert_matches;
 
 fn order(number: u32, quantity: u32) -> Command {
     command(1, 1, enter(number, b'B', quantity, 10_000))
@@ -162,7 +163,7 @@ fn a_feature_that_this_binary_lacks_stops_it_by_name() {
         command.parts[0].2 = b"speed_bump".to_vec();
         command.parts[2].2 = b"7.1".to_vec();
     });
-    assert!(matches!(unknown, ApplyError::Feature { number: 99, .. }));
+    assert_matches!(unknown, ApplyError::Feature { number: 99, .. });
     for part in ["speed_bump", "number 99", "release 7.1", "record 13"] {
         assert!(unknown.to_string().contains(part), "{unknown}");
     }
@@ -175,7 +176,7 @@ fn a_feature_that_this_binary_lacks_stops_it_by_name() {
         |command| edit(command).default_value += 1,
     ];
     for change in others {
-        assert!(matches!(error(change), ApplyError::Feature { number: 4, .. }));
+        assert_matches!(error(change), ApplyError::Feature { number: 4, .. });
     }
 }
 
@@ -204,16 +205,16 @@ fn an_image_names_the_features_that_it_needs() {
     let number = name - 4;
     let value = name + 24 + 12 + 8 + 1;
     let error = load(&|bytes| bytes[number] = 77).unwrap_err();
-    assert!(matches!(error, LoadError::Feature { number: 77, .. }), "{error}");
+    assert_matches!(error, LoadError::Feature { number: 77, .. }, "{error}");
     for part in ["looks_max", "release 0.1.0", "since record 13"] {
         assert!(error.to_string().contains(part), "{error}");
     }
     let renamed = load(&|bytes| bytes[name] = b'b').unwrap_err();
-    assert!(matches!(renamed, LoadError::Feature { number: 4, .. }), "{renamed}");
+    assert_matches!(renamed, LoadError::Feature { number: 4, .. }, "{renamed}");
     // Regression: the name's padding and the release were ignored, so the loaded state had another image.
     for at in [value, value + 7, name + 23, name + 24] {
         let error = load(&|bytes| bytes[at] ^= 0x80).unwrap_err();
-        assert!(matches!(error, LoadError::Value { .. }), "{error}");
+        assert_matches!(error, LoadError::Value { .. }, "{error}");
     }
 }
 

@@ -11,6 +11,7 @@ use lockstep_record::event::{Control, NullSink, Refusal};
 use lockstep_record::{Idempotency, InstrumentId, PartTag, Policy, Price};
 use lockstep_rule::{RejectCode, Scope};
 use lockstep_test_support::thread_allocations;
+use std::assert_matches;
 
 const COUNTER: &str = "state count: number = 0
 reject restricted if quantity > 100
@@ -461,7 +462,7 @@ fn orders_and_a_revert_by_a_guard_do_not_allocate() {
 #[test]
 fn a_supposed_rule_needs_no_record() {
     let mut venue = Venue { driver: venue(), number: 0 };
-    assert!(matches!(venue.driver.machine.rehearse_rule(halves(1).as_bytes(), 1), Err(RuleRefusal::Invalid(_))));
+    assert_matches!(venue.driver.machine.rehearse_rule(halves(1).as_bytes(), 1), Err(RuleRefusal::Invalid(_)));
     for (number, source) in (1..).zip([COUNTER, &halves(1)]) {
         let machine = &mut venue.driver.machine;
         machine.rehearse_rule(source.as_bytes(), number).unwrap();

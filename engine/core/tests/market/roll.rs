@@ -5,6 +5,7 @@ use lockstep_core::inspect::TradingState;
 use lockstep_record::command::{RetireInstrument, SetGrace, SetPosition};
 use lockstep_record::event::Refusal;
 use lockstep_record::*;
+use std::assert_matches;
 
 const MS: u64 = 1_000_000;
 const NEVER: u32 = u32::MAX;
@@ -40,7 +41,7 @@ fn connections_and_numbers_continue_and_timestamps_restart() {
     let expected = ["-: day rolled to 20250102", "1: system S", "2: system S", "3: system S"];
     assert_eq!(lines(&output), expected);
     let since_midnight = driver.timestamp - midnight;
-    assert!(matches!(output[1], Output::Event { number: 4, time_ns, .. } if time_ns == since_midnight), "{output:?}");
+    assert_matches!(output[1], Output::Event { number: 4, time_ns, .. } if time_ns == since_midnight, "{output:?}");
     assert_eq!(&driver.machine.day().session_name, b"     DAY01");
     assert!(driver.send(&[order(1, 7, b'B')]).is_empty(), "a duplicate");
     assert_eq!(driver.send(&[order(1, 8, b'B')]).len(), 1);

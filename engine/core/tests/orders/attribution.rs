@@ -6,6 +6,7 @@ use lockstep_core::Capacity;
 use lockstep_core::image::LoadError;
 use lockstep_record::PartTag;
 use lockstep_record::event::*;
+use std::assert_matches;
 
 const FEATURE: &str = "attribution";
 
@@ -141,5 +142,5 @@ fn a_level_without_the_feature_does_not_load() {
     forged.0[2] = with.0[2].clone();
     let sections: Vec<_> = forged.0.iter().map(|(tag, b)| (*tag, &b[..])).collect();
     let error = lockstep_core::StateMachine::load_image(Capacity::default(), &sections).unwrap_err();
-    assert!(matches!(error, LoadError::Value { .. }), "{error}");
+    assert_matches!(error, LoadError::Value { .. }, "{error}");
 }

@@ -10,6 +10,7 @@ use lockstep_record::command::{AccountQuery, SetBounds};
 use lockstep_record::event::Refusal;
 use lockstep_record::{Amount, FirmId, PartTag};
 use lockstep_test_support::thread_bytes;
+use std::assert_matches;
 
 fn features() -> [Command; 3] {
     ["funds", "corrections_0_3", "corrections_0_4"].map(|name| activate(name, 1))
@@ -126,7 +127,7 @@ fn balances_stop_a_small_node_only_after_a_raise() {
     small.send(&[list(1), raise(ASSETS_DEFAULT)]);
     let records = raise(ASSETS_DEFAULT + 1).with_bytes(|bytes| Records::of(bytes, 1));
     let stopped = small.try_apply(BatchKind::Commands, &records);
-    assert!(matches!(stopped, Err(ApplyError::BoundsExceedNode { .. })), "{stopped:?}");
+    assert_matches!(stopped, Err(ApplyError::BoundsExceedNode { .. }));
 }
 
 /// Regression: with 65,535 firms, 100 assets took 640 MiB that no estimate had.

@@ -4,6 +4,7 @@ use crate::common::*;
 use lockstep_record::command::*;
 use lockstep_record::event::*;
 use lockstep_record::*;
+use std::assert_matches;
 
 fn accepted(output: &[Output]) -> (u32, u64, u64) {
     match output.last() {
@@ -98,7 +99,7 @@ fn days_open_in_order_and_after_midnight() {
     refused(&mut driver, later(0, *b"       \0\0\0"));
     driver.timestamp = 1_000;
     let output = driver.send(&[later(400, *b"     DAY02")]);
-    assert!(matches!(&output[1], Output::Event { time_ns: 601, .. }));
+    assert_matches!(&output[1], Output::Event { time_ns: 601, .. });
     assert!(driver.machine.day().open);
 }
 
@@ -160,10 +161,10 @@ fn the_newest_login_wins_and_the_old_connection_is_stale() {
     assert_eq!(driver.machine.counters().stale, stale + 3);
     assert!(driver.machine.session(SessionId(1)).unwrap().connected);
     let output = driver.send(&[command(1, 2, Logout { connection: 77 })]);
-    assert!(matches!(
+    assert_matches!(
         output[..],
         [Output::Control(Control::ConnectionEnded { connection: 77, why: ConnectionEnd::Logout, .. })]
-    ));
+    );
     assert_eq!(driver.send(&[command(1, 2, enter(1, b'B', 5, 10_000))]), []);
     assert_eq!(driver.machine.last_user_ref(SessionId(1), 0), 0);
 }

@@ -16,6 +16,7 @@ use lockstep_random::Random;
 use lockstep_record::command::{EnterOrder, SetBounds};
 use lockstep_record::event::{CancelReason, RejectReason};
 use lockstep_record::{Amount, InstrumentId, PartTag, SessionId};
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// 0.50 USD. A unit of quantity is a hundredth of a coin.
@@ -438,7 +439,7 @@ fn honest_orders_work_while_distant_offers_fill_the_venue() {
             assert_eq!(venue.rejection(quote), None);
             venue.number += 1;
             let moved = command(MAKER, 1, replace(venue.number - 1, venue.number, 100 * DOLLAR, price));
-            assert!(matches!(venue.send(moved)[..], [(MAKER, Message::Replaced(..))]));
+            assert_matches!(venue.send(moved)[..], [(MAKER, Message::Replaced(..))]);
         }
     }
 
@@ -505,6 +506,6 @@ fn a_market_buy_decrements_an_own_order_once() {
         let messages = venue.send(buy);
         assert_eq!(messages.iter().filter(|(_, it)| matches!(it, Message::SelfMatchCanceled(_))).count(), expected);
         let reason = if preset == Preset::Current { CancelReason::BudgetSpent } else { CancelReason::WorkLimit };
-        assert!(matches!(messages.last(), Some((_, Message::Canceled(it))) if it.reason == reason), "{messages:?}");
+        assert_matches!(messages.last(), Some((_, Message::Canceled(it))) if it.reason == reason, "{messages:?}");
     }
 }

@@ -10,6 +10,7 @@ use lockstep_admin_api::protocol::{
 use lockstep_config::{HashCost, hash_password};
 use lockstep_wire::soup::Password;
 use serde_json::json;
+use std::assert_matches;
 
 /// Enough instruments for several batches.
 const INSTRUMENTS: u64 = 300;
@@ -109,7 +110,7 @@ fn a_sign_up_refuses_an_apply_only_if_it_changes_the_difference() {
     assert_eq!(apply(&mut cluster, unrelated.clone()).records[0].outcome, RecordOutcome::Applied);
     assert_eq!(apply(&mut cluster, unrelated).records, [], "it is repeatable");
     let refused = cluster.command(leader, Command::ApplyDefinition(related));
-    assert!(matches!(&refused, Outcome::Error(it) if it.message.contains("has changed since")), "{refused:?}");
+    assert_matches!(&refused, Outcome::Error(it) if it.message.contains("has changed since"));
 }
 
 const USERS: [&str; 4] = ["ALICE", "BOB", "CAROL", "DORA"];

@@ -15,6 +15,7 @@ use lockstep_node::stage::run_cycle;
 use lockstep_runtime::fatal::ExitCode;
 use lockstep_runtime::platform::Platform;
 use lockstep_wire::soup::Password;
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -99,7 +100,7 @@ fn a_session_above_the_old_capacity_is_served_by_every_node_without_a_restart() 
     cluster.run_for(REPORTED);
 
     let switched = cluster.command(leader, switch_to(4));
-    assert!(matches!(switched, Outcome::Ok(_)), "{switched:?}");
+    assert_matches!(switched, Outcome::Ok(_));
     carol_trades(cluster, STANDBY, 3);
 
     // Its file still has the first capacity.
@@ -235,7 +236,7 @@ fn slow_growth_causes_no_election_and_disconnects_no_client() {
         node.cycle(machine.now()).unwrap();
     }
     cluster.nodes[leader].running = Some(node);
-    assert!(matches!(reply.try_recv(), Ok(Outcome::Ok(_))));
+    assert_matches!(reply.try_recv(), Ok(Outcome::Ok(_)));
     assert!(longest_ns > 500_000_000, "{longest_ns} ns");
     cluster.trade(&mut clients, 2);
     assert_eq!(cluster.view(leader).term, term);

@@ -7,6 +7,7 @@ use crate::support::harness::Cluster;
 use crate::support::login::log_in;
 use lockstep_admin_api::protocol::{ApplyDefinition, Command, CommandResult, Outcome, ProblemCode, Reply};
 use serde_json::{Value, json};
+use std::assert_matches;
 use std::time::Duration;
 
 const HOUR_NS: u64 = 3_600_000_000_000;
@@ -46,7 +47,7 @@ fn open_day(date: u32) -> String {
 #[track_caller]
 fn assert_refused(venue: &mut Cluster, command: &str, code: ProblemCode, why: &str) {
     let outcome = venue.command(0, serde_json::from_str(command).unwrap());
-    assert!(matches!(&outcome, Outcome::Error(it) if it.code == code && it.message.contains(why)), "{outcome:?}");
+    assert_matches!(&outcome, Outcome::Error(it) if it.code == code && it.message.contains(why));
 }
 
 fn apply_calendar(venue: &mut Cluster, calendar: &str, dry_run: bool) -> CommandResult {

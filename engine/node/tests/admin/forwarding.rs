@@ -9,6 +9,7 @@ use lockstep_admin_api::protocol::{
 };
 use lockstep_config::AgentName;
 use lockstep_record::Kind;
+use std::assert_matches;
 use std::net::IpAddr;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
@@ -95,7 +96,7 @@ fn standby_forwards_venue_and_membership_commands() {
     let refused = execute(cluster, STANDBY, r#"{"remove_node":{"node":4}}"#, 2).unwrap_err();
     assert!(refused.message.contains("a node that stays"), "{refused:?}");
     let switched = cluster.command(STANDBY, switch_to(4));
-    assert!(matches!(&switched, Outcome::Ok(Reply::Switch(view)) if view.moved && view.to == 4), "{switched:?}");
+    assert_matches!(&switched, Outcome::Ok(Reply::Switch(view)) if view.moved && view.to == 4);
     let commands = recorded(cluster, STANDBY, Kind::CLUSTER_COMMAND);
     assert_eq!(commands.last().unwrap(), "switch_site to=4 by a test");
 }

@@ -16,6 +16,7 @@ use lockstep_journal::directory::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_runtime::counters::CounterId;
+use std::assert_matches;
 use std::time::Duration;
 
 /// A returning node is fenced within this time.
@@ -65,7 +66,7 @@ fn promoted_and_replaced() -> Venue {
     let five = add_voter(cluster, STANDBY, 5, &[4, 5]);
     let six = add_voter(cluster, STANDBY, 6, &[4, 5, 6]);
     let to = Command::TransferLeadership(TransferLeadership { to: Some(6), force: false });
-    assert!(matches!(cluster.command(STANDBY, to), Outcome::Ok(_)));
+    assert_matches!(cluster.command(STANDBY, to), Outcome::Ok(_));
     leads(cluster, six);
     cluster.nodes[STANDBY].may_exit = true;
     remove(cluster, six, 4);
@@ -132,11 +133,11 @@ fn two_lost_sites_are_both_fenced() {
         ..PromoteNode::default()
     });
     let promoted = cluster.command(5, request);
-    assert!(matches!(promoted, Outcome::Ok(_)), "{promoted:?}");
+    assert_matches!(promoted, Outcome::Ok(_));
     leads(cluster, 5);
     let seven = add_voter(cluster, 5, 7, &[6, 7]);
     let to = Command::TransferLeadership(TransferLeadership { to: Some(7), force: false });
-    assert!(matches!(cluster.command(5, to), Outcome::Ok(_)));
+    assert_matches!(cluster.command(5, to), Outcome::Ok(_));
     leads(cluster, seven);
     cluster.nodes[5].may_exit = true;
     remove(cluster, seven, 6);

@@ -3,6 +3,7 @@
 use crate::support::harness::Cluster;
 use crate::support::recovery::promote;
 use lockstep_admin_api::protocol::{AcceptedLoss, ApplyDefinition, Command, Outcome};
+use std::assert_matches;
 use std::time::Duration;
 
 /// Node 0 is promoted without firm 3, which the others have committed.
@@ -37,7 +38,7 @@ fn apply(firm: &str) -> Command {
 #[track_caller]
 fn assert_accepted(cluster: &mut Cluster, command: Command) {
     let outcome = cluster.command(0, command);
-    assert!(matches!(outcome, Outcome::Ok(_)), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Ok(_));
 }
 
 /// Regression: the first sign-up after a promotion got the lost id, and with it the deposits that the wallet resent.
@@ -46,7 +47,7 @@ fn a_suspended_venue_with_funds_assigns_no_firm_id() {
     let mut cluster = after_losing_a_firm(true);
     for command in [define(r#""code":"NEW""#), apply("code = \"NEW\"")] {
         let outcome = cluster.command(0, command);
-        assert!(matches!(&outcome, Outcome::Error(it) if it.message.contains("the free id 3 may be")), "{outcome:?}");
+        assert_matches!(&outcome, Outcome::Error(it) if it.message.contains("the free id 3 may be"));
     }
 
     // Firms that exist, and those with an id, are not affected.

@@ -10,6 +10,7 @@ use lockstep_config::JOURNAL_DIRECTORY;
 use lockstep_journal::directory::{HardStateLoad, read_meta};
 use lockstep_journal::storage::Storage;
 use lockstep_runtime::platform::Platform;
+use std::assert_matches;
 use std::time::Duration;
 
 /// Longer than any election.
@@ -79,7 +80,7 @@ fn a_longer_log_refuses_a_promotion_even_if_its_node_crashes_during_the_command(
     cluster.nodes[2].running = None;
     cluster.run_for(2 * LONG);
     let outcome = reply.try_recv().unwrap();
-    assert!(matches!(&outcome, Outcome::Error(it) if it.message.contains("node 3 has")), "{outcome:?}");
+    assert_matches!(&outcome, Outcome::Error(it) if it.message.contains("node 3 has"));
     // If that node stays down, the operator must still get a leader.
     assert_eq!(promote_with_any_loss(cluster, STANDBY), None);
 }

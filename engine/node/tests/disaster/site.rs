@@ -13,6 +13,7 @@ use lockstep_cluster::address;
 use lockstep_config::{AcknowledgementPolicy, JOURNAL_DIRECTORY};
 use lockstep_journal::storage::Storage;
 use lockstep_runtime::counters::{CounterId, CountersView};
+use std::assert_matches;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -61,7 +62,7 @@ fn rolled_back_sole_voter_does_not_lead_while_standbys_are_ahead() {
     let mut venue = Venue::with_standby();
     let leader = venue.cluster.leader().unwrap();
     let moved = venue.cluster.command(leader, switch_to(4));
-    assert!(matches!(moved, Outcome::Ok(_)), "{moved:?}");
+    assert_matches!(moved, Outcome::Ok(_));
     let trade = |venue: &mut Venue| {
         venue.await_standby();
         venue.log_in_at(STANDBY);
@@ -93,7 +94,7 @@ fn rolled_back_sole_voter_does_not_lead_while_standbys_are_ahead() {
         ..PromoteNode::default()
     });
     let promoted = venue.cluster.command(0, request);
-    assert!(matches!(promoted, Outcome::Ok(_)), "{promoted:?}");
+    assert_matches!(promoted, Outcome::Ok(_));
     venue.cluster.await_leader();
     venue.log_in_at(0);
     venue.trade();

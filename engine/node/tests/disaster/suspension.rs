@@ -9,6 +9,7 @@ use lockstep_core::COMMAND_RESULTS_MAX;
 use lockstep_record::Price;
 use lockstep_runtime::counters::CounterId;
 use lockstep_wire::ouch::{AppendageBuffer, OptionTag};
+use std::assert_matches;
 use std::time::Duration;
 
 /// Longer than any election.
@@ -142,7 +143,7 @@ fn an_overdue_auction_does_not_trade_even_if_the_takeover_is_interrupted() {
         let leader = cluster.await_leader();
         let resume = serde_json::from_str(r#"{"resume":{"all":true}}"#).unwrap();
         let refusal = cluster.command(leader, resume);
-        assert!(matches!(&refusal, Outcome::Error(it) if it.message.contains("enable --venue")), "{refusal:?}");
+        assert_matches!(&refusal, Outcome::Error(it) if it.message.contains("enable --venue"));
 
         admin(cluster, r#"{"enable":{"venue":true}}"#);
         assert_eq!((open_orders(cluster), &*state(cluster)), (2, "volatility_auction"));

@@ -17,6 +17,7 @@ use lockstep_record::SessionName;
 use lockstep_runtime::counters::CounterId;
 use lockstep_runtime::fatal::ExitCode;
 use lockstep_wire::ouch::Outbound;
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -75,7 +76,7 @@ fn a_client_does_not_resume_across_a_lossy_promotion() {
     cluster.nodes[STANDBY].start();
     cluster.run_for(LONG);
     let promoted = cluster.command(STANDBY, promote());
-    assert!(matches!(promoted, Outcome::Ok(_)), "{promoted:?}");
+    assert_matches!(promoted, Outcome::Ok(_));
     cluster.await_leader();
     let mut bob = log_in(&mut cluster, STANDBY, "BOB", (BLANK, 1));
     order(&mut cluster, &mut bob, 1_000, b'S');
@@ -128,7 +129,7 @@ fn a_client_finds_a_replaced_tail_by_comparing_its_last_message() {
     cluster.nodes[stale].start();
     cluster.run_for(LONG);
     let promoted = cluster.command(stale, promote());
-    assert!(matches!(promoted, Outcome::Ok(_)), "{promoted:?}");
+    assert_matches!(promoted, Outcome::Ok(_));
     cluster.await_leader();
     let mut again = log_in(&mut cluster, stale, "ALICE", (name(&alice), 1));
     assert!(again.has_ended);
@@ -303,7 +304,7 @@ fn a_restored_sole_voter_starts_a_timeline_after_it_has_waited_for_its_standbys(
     let mut cluster = Venue::with_standby().cluster;
     let old = session(&mut cluster);
     let leader = cluster.await_leader();
-    assert!(matches!(cluster.command(leader, switch_to(4)), Outcome::Ok(_)));
+    assert_matches!(cluster.command(leader, switch_to(4)), Outcome::Ok(_));
     restore(&mut cluster, STANDBY);
     (0..STANDBY).for_each(|at| cluster.nodes[at].running = None);
     cluster.nodes[STANDBY].start();
@@ -370,7 +371,7 @@ fn a_site_switch_keeps_the_session() {
     let old = name(&venue.clients[0]);
     let leader = venue.cluster.leader().unwrap();
     let moved = venue.cluster.command(leader, Command::SwitchSite(SwitchSite { to: 4, force: false }));
-    assert!(matches!(moved, Outcome::Ok(_)), "{moved:?}");
+    assert_matches!(moved, Outcome::Ok(_));
     venue.await_standby();
     venue.log_in_at(STANDBY);
     assert_eq!(name(&venue.clients[0]), old);
@@ -585,7 +586,7 @@ fn standby_returns_after_recovery(trades_since: u32) {
     cluster.nodes[0].start();
     cluster.run_for(2 * LONG);
     let accepted = cluster.command(0, ACCEPT_ANY_LOSS);
-    assert!(matches!(accepted, Outcome::Ok(_)), "{accepted:?}");
+    assert_matches!(accepted, Outcome::Ok(_));
     let new = session(&mut cluster);
     (10..10 + trades_since).for_each(|user_ref| drop(trade(&mut cluster, user_ref)));
     cluster.nodes[1].may_exit = true;

@@ -9,6 +9,7 @@ use lockstep_journal::storage::Storage;
 use lockstep_net::Link;
 use lockstep_runtime::counters::CounterId;
 use lockstep_runtime::fatal::ExitCode;
+use std::assert_matches;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -202,7 +203,7 @@ fn promotion_tries_every_address_of_a_peer() {
     });
     let outcome = cluster.command(2, promote);
     assert!(cluster.view(2).members[0].connected, "{outcome:?}");
-    assert!(matches!(outcome, Outcome::Error(_)), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Error(_));
 }
 
 /// Regression: a removed node that knew none of the present voters ran on for ever, without a word.

@@ -12,6 +12,7 @@ use lockstep_runtime::counters::CounterId;
 use lockstep_runtime::platform::Platform;
 use lockstep_test_support::sized;
 use serde_json::{Value, json};
+use std::assert_matches;
 use std::time::Duration;
 
 const MS: Duration = Duration::from_millis(1);
@@ -125,10 +126,10 @@ fn a_site_switch_ends_with_a_leader_that_has_committed() {
 fn a_site_switch_is_unconfirmed_while_the_new_leader_cannot_commit() {
     let mut cluster = two_sites(&[1, 2, 3], &[4], true, 20);
     cluster.nodes[3].hanging = Some(AgentName::Sequencer);
-    assert!(matches!(cluster.command(0, switch_to(4)), Outcome::Error(it) if it.message.contains("safe to repeat")));
+    assert_matches!(cluster.command(0, switch_to(4)), Outcome::Error(it) if it.message.contains("safe to repeat"));
     assert_eq!(cluster.view(0).leader, Some(4));
     cluster.nodes[3].hanging = None;
-    assert!(matches!(cluster.command(0, switch_to(4)), Outcome::Ok(_)));
+    assert_matches!(cluster.command(0, switch_to(4)), Outcome::Ok(_));
 }
 
 /// Kills or freezes the leader, and returns the time until another node serves.

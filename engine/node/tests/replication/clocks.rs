@@ -6,6 +6,7 @@ use crate::support::site::{STANDBY, Venue};
 use lockstep_admin_api::protocol::{AcceptedLoss, Command, Outcome, PromoteNode};
 use lockstep_config::AcknowledgementPolicy;
 use lockstep_runtime::platform::Platform;
+use std::assert_matches;
 use std::time::Duration;
 
 const S: i64 = 1_000_000_000;
@@ -132,7 +133,7 @@ fn a_promotion_continues_from_cluster_time_or_needs_a_large_step_confirmed() {
             panic!("the step needed no confirmation");
         };
         assert!(refused.message.contains(shown), "{refused:?}");
-        assert!(matches!(promote(true), Outcome::Ok(_)));
+        assert_matches!(promote(true), Outcome::Ok(_));
         venue.await_standby();
     }
 }

@@ -10,6 +10,7 @@ use lockstep_core::image::Section;
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_runtime::counters::CounterId;
 use lockstep_runtime::fatal::ExitCode;
+use std::assert_matches;
 use std::time::Duration;
 
 const MS: usize = 1;
@@ -109,7 +110,7 @@ fn possible_data_loss_blocks_election_until_accepted() {
     let is_refused = matches!(&limited, Outcome::Error(reason) if reason.message.contains("--accept-loss unknown"));
     assert!(is_refused, "{limited:?}");
     let accepted = cluster.command(longest, ACCEPT_ANY_LOSS);
-    assert!(matches!(accepted, Outcome::Ok(_)), "{accepted:?}");
+    assert_matches!(accepted, Outcome::Ok(_));
     let mut clients = cluster.log_in(clients.map(|client| client.messages));
     cluster.trade(&mut clients, 3);
     cluster.await_convergence();

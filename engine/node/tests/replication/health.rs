@@ -9,6 +9,7 @@ use lockstep_config::AgentName;
 use lockstep_journal::storage::MemoryStorage;
 use lockstep_runtime::counters::CounterId;
 use lockstep_runtime::platform::Interface;
+use std::assert_matches;
 use std::time::Duration;
 
 /// Gives a node's host one interface, with the address for clients unless `has_address` is false.
@@ -147,7 +148,7 @@ fn new_node_has_caught_up_only_when_it_has_applied_the_log() {
         cluster.run("the new node", |cluster| state(cluster) == ChangeState::Done);
         if standby {
             let moved = cluster.command(leader, Command::SwitchSite(SwitchSite { to: 4, force: false }));
-            assert!(matches!(moved, Outcome::Ok(_)), "{moved:?}");
+            assert_matches!(moved, Outcome::Ok(_));
         }
     }
 }

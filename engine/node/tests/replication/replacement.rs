@@ -11,6 +11,7 @@ use lockstep_journal::archive::{Archive, ArchiveKind};
 use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_net::Link;
 use lockstep_runtime::fatal::ExitCode;
+use std::assert_matches;
 use std::time::Duration;
 
 /// Longer than any election.
@@ -351,7 +352,7 @@ fn site_switch_completes_although_the_followers_never_reached_the_standby() {
         cluster.network.set_link(follower, host_ip(cluster.nodes[leader].id), link);
     }
     let outcome = cluster.command(leader, switch_to(4));
-    assert!(matches!(outcome, Outcome::Ok(_)), "{outcome:?}");
+    assert_matches!(outcome, Outcome::Ok(_));
     cluster.run("the standby to lead", |cluster| cluster.leader() == Some(3));
     let mut clients = cluster.log_in(Default::default());
     cluster.trade(&mut clients, 1);

@@ -9,6 +9,7 @@ use lockstep_config::{AfterOutage, AgentName};
 use lockstep_journal::storage::Storage;
 use lockstep_pipeline::status::Status;
 use lockstep_runtime::platform::Platform;
+use std::assert_matches;
 use std::time::Duration;
 
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -75,7 +76,7 @@ fn a_transfer_that_fails_late_stops_trading_no_longer_than_a_failover() {
     let timeout = Duration::from_millis(cluster.nodes[leader].config.cluster.election_timeout_ms);
     let pause = longest_pause(&mut cluster, 15 * timeout);
     assert!((timeout / 2..timeout * 3 / 2).contains(&pause), "{pause:?}");
-    assert!(matches!(reply().unwrap(), Outcome::Error(problem) if problem.message.contains("still leads")));
+    assert_matches!(reply().unwrap(), Outcome::Error(problem) if problem.message.contains("still leads"));
 }
 
 /// Regression: a transfer failed, and the leader began its term anew, which ends all connections in the log. Order

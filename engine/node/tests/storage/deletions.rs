@@ -15,6 +15,7 @@ use lockstep_node::stepped::SteppedNode;
 use lockstep_order_entry::MemoryHost;
 use lockstep_runtime::counters::{CounterId, Counters, read_counter};
 use lockstep_runtime::platform::SimulatedMachine;
+use std::assert_matches;
 use std::fs;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -112,9 +113,7 @@ impl Service {
     fn roll(&mut self) {
         let request = Request::parse(br#"{"version":0,"command":{"open_day":{"date":20261218}}}"#).unwrap();
         let outcome = self.node.as_ref().unwrap().commands.request(request, "a test");
-        self.run("the roll", |_| {
-            outcome.try_recv().inspect(|it| assert!(matches!(it, Outcome::Ok(_)), "{it:?}")).is_ok()
-        });
+        self.run("the roll", |_| outcome.try_recv().inspect(|it| assert_matches!(it, Outcome::Ok(_))).is_ok());
         self.run("its directory", |it| it.path("streams/20261217.20261218").exists());
     }
 

@@ -12,6 +12,7 @@ use lockstep_config::{AcknowledgementPolicy, AgentName, JOURNAL_DIRECTORY};
 use lockstep_journal::segment::segment_name;
 use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_test_support::sized;
+use std::assert_matches;
 use std::time::Duration;
 
 /// Where a bit flips: in the last byte of the log, or where the next batch would begin.
@@ -160,7 +161,7 @@ fn a_quorum_with_data_loss_continues_from_the_longest_log() {
             cluster.run_for(LONG);
             assert!(short.into_iter().all(|at| has_problem(&mut cluster, at, MemberView::DATA_LOSS)));
             let accepted = cluster.command(longest, ACCEPT_ANY_LOSS);
-            assert!(matches!(accepted, Outcome::Ok(_)), "{accepted:?}");
+            assert_matches!(accepted, Outcome::Ok(_));
             for _ in 0..2 {
                 cluster.run_for(LONG);
                 assert_eq!(cluster.leader(), None, "longest: {longest}");
@@ -300,7 +301,7 @@ fn a_sole_voter_waits_for_a_standby_and_repairs_its_log() {
         let mut venue = Venue::with_standby();
         let leader = venue.cluster.leader().unwrap();
         let moved = venue.cluster.command(leader, switch_to(4));
-        assert!(matches!(moved, Outcome::Ok(_)), "{moved:?}");
+        assert_matches!(moved, Outcome::Ok(_));
         venue.await_standby();
         venue.log_in_at(STANDBY);
         venue.cluster.run_for(LONG);

@@ -19,6 +19,7 @@ use lockstep_journal::segment::segment_name;
 use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_journal::{LogPosition, LogTail};
 use lockstep_runtime::fatal::ExitCode;
+use std::assert_matches;
 use std::cmp::Ordering;
 use std::time::Duration;
 
@@ -123,7 +124,7 @@ fn the_backup_is_asked_after_every_power_loss() {
 fn sole_voter_with_a_lagging_standby() -> (Cluster, Vec<u8>) {
     let mut venue = Venue::with_standby();
     let leader = venue.cluster.leader().unwrap();
-    assert!(matches!(venue.cluster.command(leader, switch_to(4)), Outcome::Ok(_)));
+    assert_matches!(venue.cluster.command(leader, switch_to(4)), Outcome::Ok(_));
     venue.await_standby();
     venue.log_in_at(STANDBY);
     venue.cluster.run_for(LONG);

@@ -7,6 +7,7 @@ use lockstep_record::{GatewayLogin, PartTag, ResumeRefusal};
 use lockstep_wire::link::{
     self, Departure, GatewayPacket, Hello, Key, NodePacket, PACKET_LENGTH_MAX, Refusal, Request, Status, Transcript,
 };
+use std::assert_matches;
 use std::time::Duration;
 
 const SECOND_NS: u64 = 1_000_000_000;
@@ -107,7 +108,7 @@ impl Harness {
         let bytes = self.sent(slot);
         let packet = NodePacket::parse(&link::split(&bytes).unwrap().unwrap()).unwrap();
         let is_expected = |reason, text: &str| reason == expected && text.contains(words);
-        assert!(matches!(packet, NodePacket::Refused { reason, text } if is_expected(reason, text)), "{packet:?}");
+        assert_matches!(packet, NodePacket::Refused { reason, text } if is_expected(reason, text));
         assert_eq!(self.out.closed[&id(slot).0], "flush");
     }
 

@@ -5,6 +5,7 @@ use super::day::{CHECKSUM_INTERVAL, OpenDay, frame, stream_day};
 use super::*;
 use lockstep_feed::{Checkpoint, FeedDay, Mark, Output, StreamId};
 use lockstep_journal::storage::{MemoryStorage, StorageFile, WriteMode};
+use std::assert_matches;
 
 const ITCH: StreamId = StreamId::ITCH;
 const SESSION: [u8; 10] = *b"  20261217";
@@ -124,7 +125,7 @@ fn a_reader_reports_damage_to_the_writer() {
     let file = directory.open("0.stream", WriteMode::Buffered);
     file.unwrap().set_length(0).unwrap();
     assert_eq!(store.reader.read(&at(ITCH, 1), 100), Err(ReadError::Damaged));
-    assert!(matches!(store.writer.flush(), Err(StoreError::Damaged { .. })));
+    assert_matches!(store.writer.flush(), Err(StoreError::Damaged { .. }));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use super::*;
 use crate::message::{Append, AppendReply, Body, Heartbeat, HeartbeatReply, VoteReply, VoteRequest};
 use crate::{ChangeRefused, MembershipChange, NodeSet};
+use std::assert_matches;
 
 const MS: u64 = 1_000_000;
 
@@ -229,7 +230,7 @@ fn vote_waits_until_early_vote_is_reverted() {
     assert_eq!(vote, state(2, Some(NodeId(3))));
     follower.handle_hard_state_stored(vote.unwrap());
     let response = follower.poll_message().unwrap().message.body;
-    assert!(matches!(response, Body::VoteReply(reply) if reply.granted));
+    assert_matches!(response, Body::VoteReply(reply) if reply.granted);
 }
 
 #[test]
@@ -618,7 +619,7 @@ fn contradictions_are_refused() {
     assert_eq!(refused(3, 2, append(5, 1, 5, 1)), second);
     assert_eq!(refused(1, 2, append(5, 1, 5, 1)), Refused::FromItself);
     let jump = refused(2, 1 << 40, append(5, 1, 5, 1));
-    assert!(matches!(jump, Refused::TermJump { .. }));
+    assert_matches!(jump, Refused::TermJump { .. });
     assert_eq!((follower.term(), follower.last_index()), (Term(2), LogIndex(5)));
     let mut leader = raft_node(3, AcknowledgePolicy::Durable, false);
     lead(&mut leader, 3);

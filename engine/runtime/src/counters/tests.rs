@@ -4,6 +4,7 @@ use super::layout::{LAYOUT, WARNING_WORDS, WARNINGS_AT};
 use super::*;
 use crate::counters::histogram::record;
 use crate::health::{HEARTBEAT_AGE_MAX, Health, heartbeat_clock_ns};
+use std::assert_matches;
 use std::fmt::Write;
 use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt;
@@ -133,7 +134,7 @@ fn a_lock_without_a_heartbeat_does_not_stop_a_start() {
     let (directory, path, counters) = created();
     let stale_ns = heartbeat_clock_ns().wrapping_sub(2 * HEARTBEAT_AGE_MAX.as_nanos() as u64);
     counters.heartbeat().set(stale_ns);
-    assert!(matches!(CountersView::open(&path).unwrap().health(), Health::Frozen { .. }));
+    assert_matches!(CountersView::open(&path).unwrap().health(), Health::Frozen { .. });
     Counters::create_for_node(&path, directory.path()).unwrap();
 }
 

@@ -351,6 +351,7 @@ mod tests {
     use crate::recovery::{CommitMode, RecoveryOptions, recover};
     use crate::storage::MemoryStorage;
     use crate::testing::{DATA_LENGTH, Harness};
+    use std::assert_matches;
 
     /// Restores a journal from only the archive, and returns the tail that recovery finds.
     fn restored(archive: &MemoryStorage, meta: &JournalMeta) -> LogTail {
@@ -397,7 +398,7 @@ mod tests {
         let copied = copy_of(808);
         assert!(copied[..10].iter().all(is_ahead), "{copied:?}");
         let last = copied.last().unwrap();
-        assert!(matches!(last, Err(ArchiveError::OtherLog { .. })), "{copied:?}");
+        assert_matches!(last, Err(ArchiveError::OtherLog { .. }), "{copied:?}");
         assert_eq!(archive.list().unwrap(), before, "nothing was added");
     }
 

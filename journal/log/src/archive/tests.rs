@@ -6,6 +6,7 @@ use crate::snapshot::{SnapshotInfo, SnapshotWriter, UNBALANCED_TAG, snapshot_nam
 use crate::storage::{DirectStorage, Fault, FaultyStorage, MemoryStorage, Storage};
 use crate::testing::{DATA_LENGTH, Harness, disk_directory};
 use crate::{LogTail, TimelineId};
+use std::assert_matches;
 use std::collections::BTreeSet;
 
 const ONE: Retention = Retention { keep: 1, keep_ns: 0 };
@@ -87,7 +88,7 @@ fn archives_oldest_first_and_restores_identically() {
         assert_eq!(harness.storage.get(&name), before.get(&name), "{name}");
     }
     let missing = archive.restore(&harness.storage, Segment, 99).unwrap_err();
-    assert!(matches!(missing, ArchiveError::NotArchived { .. }));
+    assert_matches!(missing, ArchiveError::NotArchived { .. });
 }
 
 /// Regression: a copy of a data directory ran beside the original, with the same archive. It
@@ -108,7 +109,7 @@ fn shared_archive_keeps_original_segments() {
     let kind = ArchiveKind::Segment;
     let kept = of_original.add(&original.storage, kind, 1).unwrap();
     let refused = of_copy.add(&copy.storage, kind, 1).unwrap_err();
-    assert!(matches!(refused, ArchiveError::OtherLog { .. }), "{refused}");
+    assert_matches!(refused, ArchiveError::OtherLog { .. }, "{refused}");
     of_copy.add(&copy.storage, kind, 0).unwrap();
     let archive = Archive::open(archive).unwrap();
     assert_eq!(archive.entry(kind, 1), Some(&kept));
@@ -144,7 +145,7 @@ fn adding_a_file_replaces_one_part_of_the_manifest() {
     assert_eq!(open().unwrap().entries(), added);
 
     directory.delete("archive.manifest.2").unwrap();
-    assert!(matches!(open(), Err(ArchiveError::Manifest { .. })));
+    assert_matches!(open(), Err(ArchiveError::Manifest { .. }));
 }
 
 #[test]
@@ -257,7 +258,7 @@ fn a_damaged_copy_or_manifest_is_found() {
         bad[at] ^= 1;
         directory.put(MANIFEST_NAME, &bad);
         let result = Archive::open(directory.clone());
-        assert!(matches!(result, Err(ArchiveError::Manifest { .. })), "byte {at}");
+        assert_matches!(result, Err(ArchiveError::Manifest { .. }), "byte {at}");
     }
     directory.put(MANIFEST_NAME, &text);
     let archive = Archive::open(directory.clone()).unwrap();
@@ -268,7 +269,7 @@ fn a_damaged_copy_or_manifest_is_found() {
         bad[at] ^= 0x20;
         directory.put(&entry.stored_name(), &bad);
         let damaged = archive.restore(&harness.storage, entry.kind, entry.number);
-        assert!(matches!(damaged, Err(ArchiveError::Damaged { .. })), "byte {at}");
+        assert_matches!(damaged, Err(ArchiveError::Damaged { .. }), "byte {at}");
         assert!(!files(&harness.storage).contains(&entry.name()));
     }
 }
@@ -388,6 +389,6 @@ fn nothing_expires_if_the_first_remaining_snapshot_is_damaged() {
     let name = names.iter().filter(|name| name.ends_with(".snapshot.lz4")).nth(2).unwrap();
     archive.put(name, &[archive.get(name).unwrap(), vec![0]].concat());
     let expired = expire(&harness, archive.clone());
-    assert!(matches!(expired, Err(ArchiveError::Damaged { .. })), "{expired:?}");
+    assert_matches!(expired, Err(ArchiveError::Damaged { .. }));
     assert_eq!(archive.list().unwrap(), names);
 }

@@ -2,6 +2,7 @@ use super::*;
 use crate::storage::{DirectStorage, Fault, FaultyStorage, MemoryStorage};
 use crate::testing::Random;
 use crate::{BootId, JournalId, LogBufferId};
+use std::assert_matches;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -31,18 +32,18 @@ fn an_interrupted_format_can_be_repeated() {
     storage.delete(META_NAME).unwrap();
     storage.create("note", WriteMode::Buffered).unwrap();
     let refused = format(&storage, &options());
-    assert!(matches!(refused, Err(DirectoryError::NotEmpty { entry, .. }) if entry == "note"));
+    assert_matches!(refused, Err(DirectoryError::NotEmpty { entry, .. }) if entry == "note");
 }
 
 #[test]
 fn format_makes_a_journal_once() {
     let (storage, meta) = formatted();
     assert_eq!(read_meta(&storage).unwrap(), meta);
-    assert!(matches!(format(&storage, &options()), Err(DirectoryError::NotEmpty { .. })));
+    assert_matches!(format(&storage, &options()), Err(DirectoryError::NotEmpty { .. }));
     let directory = JournalDirectory::open(storage.clone(), DURABLE).unwrap();
     assert_eq!(directory.meta(), &meta);
     let second = JournalDirectory::open(storage.clone(), DURABLE);
-    assert!(matches!(second, Err(DirectoryError::Storage(StorageError::Locked { .. }))));
+    assert_matches!(second, Err(DirectoryError::Storage(StorageError::Locked { .. })));
     drop(directory);
     JournalDirectory::open(storage, DURABLE).unwrap();
     let bad = FormatOptions { segment_data_length: 5000, ..options() };
@@ -53,8 +54,8 @@ fn format_makes_a_journal_once() {
 #[test]
 fn rejects_unformatted_directory() {
     let none = JournalDirectory::open(MemoryStorage::new(), LOCAL);
-    assert!(matches!(none, Err(DirectoryError::NotAJournal { .. })));
-    assert!(matches!(DirectStorage::open(Path::new("/nonexistent/journal")), Err(StorageError::NotFound { .. })));
+    assert_matches!(none, Err(DirectoryError::NotAJournal { .. }));
+    assert_matches!(DirectStorage::open(Path::new("/nonexistent/journal")), Err(StorageError::NotFound { .. }));
 }
 
 /// Row R13, and R9 for the meta file.
@@ -66,7 +67,7 @@ fn a_damaged_or_newer_meta_file_is_refused() {
         let mut bad = good.clone();
         bad[at] ^= 1;
         storage.put(META_NAME, &bad);
-        assert!(matches!(read_meta(&storage), Err(DirectoryError::Meta { .. })), "byte {at}");
+        assert_matches!(read_meta(&storage), Err(DirectoryError::Meta { .. }), "byte {at}");
     }
     let mut newer = meta.encode();
     newer[8] = 7;
@@ -111,7 +112,7 @@ fn durable_on_a_volatile_file_system_is_refused_unless_allowed() {
     let storage = DirectStorage::open(directory.path()).unwrap();
     format(&storage, &options()).unwrap();
     let refused = JournalDirectory::open(storage.clone(), DURABLE);
-    assert!(matches!(refused, Err(DirectoryError::Volatile { file_system: "tmpfs", .. })));
+    assert_matches!(refused, Err(DirectoryError::Volatile { file_system: "tmpfs", .. }));
     JournalDirectory::open(storage.clone(), LOCAL).unwrap();
     JournalDirectory::open(storage, OpenOptions { allow_volatile: true, ..DURABLE }).unwrap();
 }
@@ -220,7 +221,7 @@ fn hard_state_survives_every_damaged_byte_of_one_slot() {
     both[4196] ^= 1;
     storage.put(HARD_STATE_NAME, &both);
     let damaged = HardStateLoad::read(&storage, &meta);
-    assert!(matches!(damaged, Err(HardStateError::Damaged { .. })));
+    assert_matches!(damaged, Err(HardStateError::Damaged { .. }));
 }
 
 #[test]

@@ -6,6 +6,7 @@ use crate::log_buffer::{DEFAULT_DIRECTORY, list};
 use crate::recovery::{CommitMode, Finding};
 use crate::storage::DirectStorage;
 use crate::{RING_LENGTH_MIN, SealFields};
+use std::assert_matches;
 use std::path::Path;
 use tempfile::TempDir;
 
@@ -136,7 +137,7 @@ fn the_replay_verifies_batches_that_recovery_has_written() {
     let body = crate::primitives::position::BLOCK_LENGTH + crate::BATCH_HEADER_LENGTH as u64;
     segment.write_all_at(&[6], body).unwrap();
     let read = journal.reader(LogTail::EMPTY).next_batch().map(drop);
-    assert!(matches!(read, Err(crate::reader::ReadError::Damaged { .. })), "{read:?}");
+    assert_matches!(read, Err(crate::reader::ReadError::Damaged { .. }));
 }
 
 #[test]
@@ -175,7 +176,7 @@ fn move_after_crash_requires_log_buffer_decision() {
     let new_disk = host.copy(&old_disk, "new-disk");
     std::fs::remove_dir_all(&old_disk).unwrap();
     let refused = start(&new_disk).unwrap_err();
-    assert!(matches!(refused, OpenError::LeftBehind { missing: 5, .. }));
+    assert_matches!(refused, OpenError::LeftBehind { missing: 5, .. });
     let text = refused.to_string();
     assert!(text.contains("--take-log-buffer") && text.contains("old-disk"));
     let storage = DirectStorage::open(&new_disk).unwrap();
@@ -207,7 +208,7 @@ fn take_fails_while_owner_exists() {
     let storage = DirectStorage::open(&copy).unwrap();
     let directory = JournalDirectory::open(storage, options().open).unwrap();
     let refused = take_log_buffer(&directory, None).unwrap_err();
-    assert!(matches!(refused, TakeError::OwnerExists { directory, .. } if directory == original));
+    assert_matches!(refused, TakeError::OwnerExists { directory, .. } if directory == original);
 }
 
 /// Regression: the copy's configuration still named the original's log buffer.

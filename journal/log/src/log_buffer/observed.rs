@@ -188,6 +188,7 @@ mod tests {
     use crate::directory::AcknowledgementPolicy;
     use crate::storage::MemoryStorage;
     use crate::testing::Harness;
+    use std::assert_matches;
 
     /// A tool reads the log buffer of a running node. It sees every batch that the ring still holds, also around the
     /// end of the ring, and needs no lock.
@@ -228,7 +229,7 @@ mod tests {
         for bytes in [vec![], vec![0; 4096], vec![7; 70_000]] {
             std::fs::write(&path, bytes).unwrap();
             let error = ObservedLogBuffer::open(&path).unwrap_err();
-            assert!(matches!(error, LogBufferError::Header { .. }), "{error}");
+            assert_matches!(error, LogBufferError::Header { .. }, "{error}");
         }
     }
 }

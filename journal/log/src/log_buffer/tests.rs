@@ -3,6 +3,7 @@ use crate::batch::BatchView;
 use crate::primitives::position::batch_length;
 use crate::{BatchError, TimelineId};
 use proptest::prelude::*;
+use std::assert_matches;
 use tempfile::TempDir;
 
 const SEGMENT: u64 = 256 << 10;
@@ -206,12 +207,12 @@ fn one_owner_one_appender_readers_first() {
     let (directory, buffer) = create();
     let second = LogBuffer::create(&options(&directory), &LogTail::EMPTY, &[]);
     let own = std::process::id();
-    assert!(matches!(second, Err(LogBufferError::Locked { process: Some(id), .. }) if id == own));
+    assert_matches!(second, Err(LogBufferError::Locked { process: Some(id), .. }) if id == own);
     let readers: Vec<_> = (0..CONSUMERS_MAX).map(|_| buffer.reader().unwrap()).collect();
-    assert!(matches!(buffer.reader(), Err(LogBufferError::TooManyConsumers)));
+    assert_matches!(buffer.reader(), Err(LogBufferError::TooManyConsumers));
     let appender = buffer.appender(TimelineId::ZERO).unwrap();
-    assert!(matches!(buffer.appender(TimelineId::ZERO), Err(LogBufferError::AppenderTaken)));
-    assert!(matches!(buffer.reader(), Err(LogBufferError::AppenderTaken)));
+    assert_matches!(buffer.appender(TimelineId::ZERO), Err(LogBufferError::AppenderTaken));
+    assert_matches!(buffer.reader(), Err(LogBufferError::AppenderTaken));
     drop((readers, appender, buffer));
     LogBuffer::create(&options(&directory), &LogTail::EMPTY, &[]).unwrap();
 }
@@ -244,7 +245,7 @@ fn rejects_foreign_log_buffer() {
     for other in [other_journal, copy] {
         let refused = LogBuffer::create(&other, &LogTail::EMPTY, &[]).unwrap_err();
         let named = directory.path().display().to_string();
-        assert!(matches!(refused, LogBufferError::OtherDirectory { .. }));
+        assert_matches!(refused, LogBufferError::OtherDirectory { .. });
         assert!(refused.to_string().contains(&named), "{refused}");
     }
     LogBuffer::create(&options(&directory), &LogTail::EMPTY, &[]).unwrap();
@@ -261,7 +262,7 @@ fn keeps_unsaved_committed_batches() {
     let tail = *appender.tail();
     drop((appender, buffer));
     let refused = LogBuffer::create(&options(&directory), &LogTail::EMPTY, &[]);
-    assert!(matches!(refused, Err(LogBufferError::Unsaved { found: 1, .. })));
+    assert_matches!(refused, Err(LogBufferError::Unsaved { found: 1, .. }));
     let prefix = vec![1; tail.position.0 as usize];
     LogBuffer::create(&options(&directory), &tail, &prefix).unwrap();
 }
@@ -297,7 +298,7 @@ fn a_damaged_header_is_not_a_batch() {
         assert_eq!(error, expected, "byte {at}");
     }
     for length in 0..bytes.len() {
-        assert!(matches!(BatchView::verified(&bytes[..length], LogPosition(0)), Err(BatchError::Short { .. })));
+        assert_matches!(BatchView::verified(&bytes[..length], LogPosition(0)), Err(BatchError::Short { .. }));
     }
 }
 

@@ -146,6 +146,7 @@ pub fn decode<T: FromBytes + KnownLayout + Immutable + Unaligned>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     fn block(version: u16) -> [u8; 256] {
         let mut prefix = Prefix::new(*b"LKSTEST.", ClusterId([1; 16]), JournalId([2; 16]));
@@ -165,7 +166,7 @@ mod tests {
             let mut bad = good;
             bad[at] ^= 1;
             let error = check(&bad, *b"LKSTEST.").unwrap_err();
-            assert!(matches!(error, HeaderBlockError::Magic | HeaderBlockError::Checksum), "{at}");
+            assert_matches!(error, HeaderBlockError::Magic | HeaderBlockError::Checksum, "{at}");
         }
     }
 

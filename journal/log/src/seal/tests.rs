@@ -3,6 +3,7 @@ use crate::directory::{AcknowledgementPolicy, JournalMeta};
 use crate::segment::segment_name;
 use crate::storage::{Fault, FaultyStorage, MemoryStorage, Storage};
 use crate::testing::{DATA_LENGTH, Harness};
+use std::assert_matches;
 
 const KEY: &[u8] = b"sixteen bytes or more";
 
@@ -76,7 +77,7 @@ fn alteration_is_found_and_recomputing_the_chain_does_not_hide_it() {
     let other = SealKey::new(b"the forger's own key").unwrap();
     seal_all(storage, meta, 3 * DATA_LENGTH, Some(other)).unwrap();
     let found = faults(storage, meta, Some(&key()));
-    assert!(matches!(found[..], [SealFault::OtherKey { .. }, ..]), "{found:?}");
+    assert_matches!(found[..], [SealFault::OtherKey { .. }, ..], "{found:?}");
     storage.delete(SealKind::Segment.file_name()).unwrap();
     seal_all(storage, meta, 3 * DATA_LENGTH, None).unwrap();
     assert_eq!(faults(storage, meta, Some(&key())), vec![SealFault::NotKeyed; 3]);

@@ -212,6 +212,7 @@ fn finish<S: Storage>(storage: &S, meta: &JournalMeta, preparing: Preparing<S::F
 mod tests {
     use super::*;
     use crate::storage::{Fault, FaultyStorage, MemoryStorage};
+    use std::assert_matches;
 
     #[test]
     fn renames_only_complete_segment() {
@@ -268,7 +269,7 @@ mod tests {
         let mut preparer = SegmentPreparer::new(storage.clone(), meta, Arc::clone(&supply));
         supply.want(1);
         while preparer.do_work() > 0 {}
-        assert!(matches!(supply.failure(), Some(StorageError::NoSpace { .. })));
+        assert_matches!(supply.failure(), Some(StorageError::NoSpace { .. }));
         assert_eq!(storage.inner().list().unwrap(), [""; 0], "the partial file is removed");
         assert_eq!(preparer.do_work(), 0, "no retry before try_again");
         preparer.try_again();

@@ -3,6 +3,7 @@ use crate::pace::CHUNK_LENGTH;
 use crate::storage::{DirectStorage, Fault, FaultyStorage, MemoryStorage, WriteMode};
 use crate::storage::{StorageError, StorageFile};
 use crate::testing::disk_directory;
+use std::assert_matches;
 
 const CLUSTER: ClusterId = ClusterId([1; 16]);
 
@@ -116,9 +117,9 @@ fn every_damaged_byte_is_found() {
     }
     storage.rename(&name, &snapshot_name(8)).unwrap();
     let other = SnapshotFile::open(&storage, 8, CLUSTER).unwrap_err();
-    assert!(matches!(other, SnapshotError::OtherIndex { found: 7, .. }));
+    assert_matches!(other, SnapshotError::OtherIndex { found: 7, .. });
     let foreign = SnapshotFile::open(&storage, 8, ClusterId([2; 16])).unwrap_err();
-    assert!(matches!(foreign, SnapshotError::OtherCluster { .. }));
+    assert_matches!(foreign, SnapshotError::OtherCluster { .. });
 }
 
 /// Each operation of the writing fails, is torn, flips a bit or is lost. Then power fails, and any part of the unsynced
@@ -173,7 +174,7 @@ fn locks_out_second_writer_and_removes_leftovers() {
     let storage = MemoryStorage::new();
     let first = SnapshotWriter::create(&storage, 1).unwrap();
     let second = SnapshotWriter::create(&storage, 2).unwrap_err();
-    assert!(matches!(second, StorageError::Locked { .. }));
+    assert_matches!(second, StorageError::Locked { .. });
     drop(first);
     assert!(storage.list().unwrap().contains(&preparing_name(1)));
     assert_eq!(list(&storage).unwrap(), []);
@@ -194,7 +195,7 @@ fn reports_newer_format() {
     header[8..10].copy_from_slice(&7u16.to_le_bytes());
     header_block::finish(header_without_checksum(&mut header));
     let error = SnapshotHeader::decode(&header).unwrap_err();
-    assert!(matches!(error, HeaderBlockError::OtherFormat { version: 7, .. }));
+    assert_matches!(error, HeaderBlockError::OtherFormat { version: 7, .. });
 }
 
 fn header_without_checksum(header: &mut [u8; 4096]) -> &mut [u8; 4096] {

@@ -194,6 +194,7 @@ mod tests {
     use crate::segment::segment_name;
     use crate::storage::{DirectStorage, Storage};
     use crate::testing::{Harness, disk_directory};
+    use std::assert_matches;
 
     /// Pages after the end of a file raise the same signal as those that the disk cannot read.
     fn truncate(storage: &DirectStorage, name: &str, length: u64) {
@@ -225,7 +226,7 @@ mod tests {
         let batch = reader.next_batch().unwrap().unwrap();
         truncate(&storage, &segment_name(0), 0);
         assert!(batch.body() != harness.appended[0].1);
-        assert!(matches!(reader.next_batch(), Err(ReadError::Storage(error)) if error.is_media_error()));
+        assert_matches!(reader.next_batch(), Err(ReadError::Storage(error)) if error.is_media_error());
     }
 
     /// Regression: one failed read of a single node's last block was made permanent, and its orders were lost.

@@ -1,13 +1,14 @@
 use super::*;
 use crate::testing::disk_directory;
 use crate::{LogPosition, LogTail};
+use std::assert_matches;
 
 /// Checks what every kind of storage must do.
 fn check_directory<S: Storage>(storage: &S) {
     let file = storage.create("a", WriteMode::Buffered).unwrap();
-    assert!(matches!(storage.create("a", WriteMode::Buffered), Err(StorageError::Exists { .. })));
-    assert!(matches!(storage.open("b", WriteMode::Buffered), Err(StorageError::NotFound { .. })));
-    assert!(matches!(storage.map("b"), Err(StorageError::NotFound { .. })));
+    assert_matches!(storage.create("a", WriteMode::Buffered), Err(StorageError::Exists { .. }));
+    assert_matches!(storage.open("b", WriteMode::Buffered), Err(StorageError::NotFound { .. }));
+    assert_matches!(storage.map("b"), Err(StorageError::NotFound { .. }));
     file.write_at(3, b"xyz").unwrap();
     file.sync().unwrap();
     assert_eq!(file.length().unwrap(), 6);
@@ -21,14 +22,14 @@ fn check_directory<S: Storage>(storage: &S) {
     assert_eq!(storage.list().unwrap(), ["c"]);
     storage.delete("c").unwrap();
     let lock = storage.lock("lock").unwrap();
-    assert!(matches!(storage.lock("lock"), Err(StorageError::Locked { .. })));
+    assert_matches!(storage.lock("lock"), Err(StorageError::Locked { .. }));
     drop(lock);
     drop(storage.lock("lock").unwrap());
 }
 
 /// Checks what every kind of storage must do with directories in directories.
 fn check_directories<S: Storage>(storage: &S) {
-    assert!(matches!(storage.open_directory("days"), Err(StorageError::NotFound { .. })));
+    assert_matches!(storage.open_directory("days"), Err(StorageError::NotFound { .. }));
     let days = storage.create_directory("days").unwrap();
     assert!(days.describe().ends_with("/days"), "{}", days.describe());
     let first = days.create_directory("1").unwrap();
@@ -45,7 +46,7 @@ fn check_directories<S: Storage>(storage: &S) {
     assert!(storage.list().unwrap().contains(&"days".to_owned()));
     days.remove_directory("1").unwrap();
     assert_eq!(days.list().unwrap(), ["2"]);
-    assert!(matches!(days.remove_directory("1"), Err(StorageError::NotFound { .. })));
+    assert_matches!(days.remove_directory("1"), Err(StorageError::NotFound { .. }));
     let space = days.space().unwrap();
     assert!(space.free <= space.size && space.size > 0, "{space:?}");
 }
@@ -148,8 +149,8 @@ fn reports_read_only_directory() {
         return;
     };
     let refused = storage.create("journal.meta", WriteMode::Buffered).unwrap_err();
-    assert!(matches!(refused, StorageError::ReadOnly { operation: "create", .. }), "{refused}");
-    assert!(matches!(storage.lock("journal.lock"), Err(StorageError::ReadOnly { .. })));
+    assert_matches!(refused, StorageError::ReadOnly { operation: "create", .. }, "{refused}");
+    assert_matches!(storage.lock("journal.lock"), Err(StorageError::ReadOnly { .. }));
 }
 
 #[test]
@@ -200,7 +201,7 @@ fn a_file_open_for_direct_writes_is_locked() {
     drop(storage.create("data", WriteMode::Buffered).unwrap());
     let file = storage.open("data", WriteMode::Direct).unwrap();
     let second = storage.open("data", WriteMode::Direct);
-    assert!(matches!(second, Err(StorageError::Locked { .. })));
+    assert_matches!(second, Err(StorageError::Locked { .. }));
     drop(file);
     storage.wait_for_writes("data").unwrap();
     storage.open("data", WriteMode::Direct).unwrap();
@@ -287,7 +288,7 @@ fn memory_disk_tracks_free_space() {
     let directory = storage.create_directory("directory").unwrap();
     let second = directory.create("b", WriteMode::Buffered).unwrap();
     let full = second.write_at(0, &[1; 6_000]).unwrap_err();
-    assert!(matches!(full, StorageError::NoSpace { .. }), "{full}");
+    assert_matches!(full, StorageError::NoSpace { .. }, "{full}");
     assert_eq!(second.length().unwrap(), 0);
     assert!(second.reserve(6_000).is_err());
     assert_eq!(directory.space().unwrap().free, 4_000);
@@ -311,10 +312,10 @@ fn faults_hit_the_operation_they_are_planned_for() {
         (result, storage.inner().get("f").unwrap_or_default(), storage)
     };
     assert_eq!(run(Fault::Fail, 0).2.operation_count(), 3);
-    assert!(matches!(run(Fault::Fail, 1).0, Err(StorageError::Io { operation: "create", .. })));
-    assert!(matches!(run(Fault::NoSpace, 2).0, Err(StorageError::NoSpace { .. })));
+    assert_matches!(run(Fault::Fail, 1).0, Err(StorageError::Io { operation: "create", .. }));
+    assert_matches!(run(Fault::NoSpace, 2).0, Err(StorageError::NoSpace { .. }));
     let (short, bytes, _) = run(Fault::ShortWrite, 2);
-    assert!(matches!(short, Err(StorageError::ShortWrite { written: 8192, expected: 16384, .. })));
+    assert_matches!(short, Err(StorageError::ShortWrite { written: 8192, expected: 16384, .. }));
     assert_eq!(bytes, [7; 8192]);
     let (torn, bytes, storage) = run(Fault::Torn, 2);
     assert!(torn.is_err() && bytes[..512] == [0; 512] && bytes[512..1024] == [7; 512]);
@@ -323,7 +324,7 @@ fn faults_hit_the_operation_they_are_planned_for() {
     assert!(flipped.is_ok() && bytes.iter().filter(|byte| **byte != 7).count() == 1);
     let (misdirected, bytes, _) = run(Fault::Misdirect, 2);
     assert!(misdirected.is_ok() && bytes[..4096] == [0; 4096] && bytes.len() == 20480);
-    assert!(matches!(run(Fault::Lost, 2), (Ok(()), bytes, _) if bytes.is_empty()));
+    assert_matches!(run(Fault::Lost, 2), (Ok(()), bytes, _) if bytes.is_empty());
     assert!(run(Fault::Lost, 3).0.is_err(), "a failed sync is reported");
 }
 

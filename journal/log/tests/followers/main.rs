@@ -10,6 +10,7 @@ use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::segment::SegmentSource;
 use lockstep_journal::{BATCH_HEADER_LENGTH, BatchHeader, FollowError, LogPosition, LogTail, TruncateError, all_zero};
 use replica::{Random, Replica};
+use std::assert_matches;
 
 /// A leader with `count` batches, and a follower with none.
 fn pair(count: u64) -> (Replica, Replica, Random) {
@@ -86,14 +87,14 @@ fn rejects_misordered_or_misplaced_batch() {
     let (leader, mut replica, _) = pair(3);
     let follower = &mut replica.process().follower;
     let second = &leader.log[1].bytes;
-    assert!(matches!(follower.append(second), Err(FollowError::Order(_))));
+    assert_matches!(follower.append(second), Err(FollowError::Order(_)));
     // The right batch with another position in its header, and a correct checksum.
     let mut moved = leader.log[0].bytes.clone();
     let mut header = BatchHeader::decode(&moved).unwrap();
     header.position = header.position.plus(64);
     moved[..BATCH_HEADER_LENGTH].copy_from_slice(&header.encode());
     let refused = follower.append(&moved);
-    assert!(matches!(refused, Err(FollowError::Position { .. })), "{refused:?}");
+    assert_matches!(refused, Err(FollowError::Position { .. }));
     assert!(follower.deactivate());
     let refused = follower.append(&leader.log[0].bytes);
     assert_eq!(refused, Err(FollowError::NotActive));

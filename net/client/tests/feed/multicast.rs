@@ -6,6 +6,7 @@ use crate::world::{FIRST, HOST, SECOND, World};
 use lockstep_client::feed::{Start, Subscription};
 use lockstep_net::Link;
 use lockstep_wire::mold;
+use std::assert_matches;
 use std::time::Duration;
 
 /// In sync at message 11. The nodes multicast only what the test sends.
@@ -119,7 +120,7 @@ fn join_under_load_leaves_no_hole_after_the_snapshot() {
     world.run(100);
     world.assert_current();
     let seen = world.seen();
-    assert!(matches!(seen[..], [Reset(FIRST, 100..), InSync]), "{seen:?}");
+    assert_matches!(seen[..], [Reset(FIRST, 100..), InSync], "{seen:?}");
     assert_eq!(world.stats().requests, 0, "the backlog covers the join");
 }
 
@@ -223,7 +224,7 @@ fn full_reorder_buffer_drops_packets_and_requests_them() {
     (12..111).for_each(|number| send(&mut world, 0, number..number + 1));
     world.run(50);
     world.assert_current();
-    assert!(matches!(requests(&world, 0)[0], (11, 90..)));
+    assert_matches!(requests(&world, 0)[0], (11, 90..));
     assert_eq!(world.seen(), []);
 }
 

@@ -6,6 +6,7 @@ use crate::world::{FIRST, HOST, SECOND, World};
 use lockstep_client::Login;
 use lockstep_client::feed::{Book, Start, Subscription};
 use lockstep_net::Link;
+use std::assert_matches;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -30,7 +31,7 @@ fn join_under_load_leaves_no_hole_after_the_snapshot() {
     world.run(50);
     world.assert_current();
     let seen = world.seen();
-    assert!(matches!(seen[..], [Reset(FIRST, 50..), InSync]), "{seen:?}");
+    assert_matches!(seen[..], [Reset(FIRST, 50..), InSync], "{seen:?}");
 }
 
 #[test]

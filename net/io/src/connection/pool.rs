@@ -84,6 +84,7 @@ impl Pool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     #[test]
     fn pieces_are_apart_and_an_odd_number_of_lines() {
@@ -106,6 +107,6 @@ mod tests {
 
     #[test]
     fn too_much_is_an_error() {
-        assert!(matches!(Pool::map(u32::MAX, 1 << 40), Err(NetError::Memory { .. })));
+        assert_matches!(Pool::map(u32::MAX, 1 << 40), Err(NetError::Memory { .. }));
     }
 }

@@ -3,6 +3,7 @@
 use lockstep_record::{Amount, ClientOrderId, FirmId};
 use lockstep_wire::Fee;
 use lockstep_wire::drop_copy::{Balance, DropCopyError, Message, Outcome, Report, Settlement, SystemEvent, Transfer};
+use std::assert_matches;
 
 const GUIDE: &str = include_str!("../../../../docs/reference/drop-copy.md");
 
@@ -65,10 +66,10 @@ fn each_byte_belongs_to_the_documented_field() {
 fn longer_and_unknown_messages_are_accepted_and_shorter_ones_are_not() {
     let bytes = [Report::TYPE; Report::LENGTH + 8];
     assert_eq!(values(&bytes), values(&bytes[..Report::LENGTH]));
-    assert!(matches!(Message::parse(b"?"), Ok(Message::Unknown(b'?'))));
+    assert_matches!(Message::parse(b"?"), Ok(Message::Unknown(b'?')));
     assert_eq!(Message::parse(b"").unwrap_err(), DropCopyError::Empty);
-    assert!(matches!(Message::parse(&[Transfer::TYPE; Transfer::LENGTH]), Ok(Message::Transfer(_))));
-    assert!(matches!(Message::parse(&[Outcome::REFUSED; Outcome::LENGTH]), Ok(Message::Outcome(_))));
+    assert_matches!(Message::parse(&[Transfer::TYPE; Transfer::LENGTH]), Ok(Message::Transfer(_)));
+    assert_matches!(Message::parse(&[Outcome::REFUSED; Outcome::LENGTH]), Ok(Message::Outcome(_)));
     let short = Message::parse(&bytes[..Report::LENGTH - 1]).unwrap_err();
     assert_eq!(short.to_string(), "drop copy message 'X' of 120 bytes; it must have at least 121");
 }

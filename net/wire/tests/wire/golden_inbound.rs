@@ -4,6 +4,7 @@ use crate::concat;
 use lockstep_record::{Price, Scale};
 use lockstep_wire::ouch::inbound::*;
 use lockstep_wire::ouch::{Appendage, AppendageBuffer, INBOUND_LENGTH_MAX, OptionTag};
+use std::assert_matches;
 
 /// Checks that the bytes are read as this message, and that the message is written as these bytes.
 fn check(bytes: &[u8], fixed: usize, encode: impl Fn(&mut [u8]) -> usize) -> Inbound<'_> {
@@ -200,12 +201,12 @@ fn disable_and_enable_entry_are_11_bytes() {
     assert_eq!(bytes.len(), 11);
     let disable = DisableEntry { user_ref_num: 7, firm: *b"ACME" };
     let message = check(&bytes, 11, |out| disable.encode(Appendage::EMPTY, out));
-    assert!(matches!(message, Inbound::DisableEntry(view) if view.values() == disable));
+    assert_matches!(message, Inbound::DisableEntry(view) if view.values() == disable);
 
     let bytes = concat(&[b"E", &[0, 0, 0, 8], b"    ", &[0, 0]]);
     let enable = EnableEntry { user_ref_num: 8, firm: *b"    " };
     let message = check(&bytes, 11, |out| enable.encode(Appendage::EMPTY, out));
-    assert!(matches!(message, Inbound::EnableEntry(view) if view.values() == enable));
+    assert_matches!(message, Inbound::EnableEntry(view) if view.values() == enable);
 }
 
 #[test]

@@ -7,6 +7,7 @@ use lockstep_wire::itch::{
     OrderReplaceView,
 };
 use proptest::prelude::*;
+use std::assert_matches;
 
 #[test]
 fn an_added_order_is_36_bytes() {
@@ -44,7 +45,7 @@ fn an_added_order_is_36_bytes() {
 fn rejects_wrong_length_or_type() {
     let replace = [b'U'; OrderReplace::LENGTH];
     let view: fn(OrderReplaceView<'_>) -> u32 = |view| view.shares();
-    assert!(matches!(Message::parse(&replace), Ok(Message::OrderReplace(m)) if view(m) != 0));
+    assert_matches!(Message::parse(&replace), Ok(Message::OrderReplace(m)) if view(m) != 0);
     let short = ItchError::Length { message: b'U', length: 34, expected: 35 };
     assert_eq!(Message::parse(&replace[1..]).err(), Some(short));
     assert_eq!(Message::parse(b"?").err(), Some(ItchError::UnknownType(b'?')));

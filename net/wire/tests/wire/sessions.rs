@@ -3,6 +3,7 @@
 use lockstep_record::StreamNumber;
 use lockstep_record::event::LoginRejectReason;
 use lockstep_wire::soup::*;
+use std::assert_matches;
 
 const SECOND: u64 = 1_000_000_000;
 const SESSION: &[u8; 10] = b"     SESS1";
@@ -20,7 +21,7 @@ fn pending(now_ns: u64) -> ServerSession {
     let packet = login_packet(1);
     let decoded = session.handle_bytes(&packet, now_ns).unwrap();
     assert_eq!(decoded.consumed, LOGIN_REQUEST_FRAME_LENGTH);
-    assert!(matches!(decoded.input, Some(Input::Login(_))));
+    assert_matches!(decoded.input, Some(Input::Login(_)));
     assert_eq!(session.state(), State::LoginPending);
     session
 }
@@ -74,7 +75,7 @@ fn bytes_wait_while_the_login_is_pending() {
     }
     session.login_accepted(SESSION, StreamNumber(1), 0, &mut [0; 64]).unwrap();
     let decoded = session.handle_bytes(b"\x00\x02UQ", 0).unwrap();
-    assert!(matches!(decoded.input, Some(Input::Data(b"Q"))));
+    assert_matches!(decoded.input, Some(Input::Data(b"Q")));
 }
 
 #[test]

@@ -6,6 +6,7 @@ use lockstep_record::StreamNumber;
 use lockstep_wire::ouch::INBOUND_LENGTH_MAX;
 use lockstep_wire::soup::*;
 use proptest::prelude::*;
+use std::assert_matches;
 
 const LOGIN: &[u8] = b"\x00\x2FLALICE SECRET                                 1";
 
@@ -16,7 +17,7 @@ fn awaiting_login() -> ServerSession {
 fn login_pending() -> ServerSession {
     let mut session = awaiting_login();
     let decoded = session.handle_bytes(LOGIN, 0).unwrap();
-    assert!(matches!(decoded.input, Some(Input::Login(_))));
+    assert_matches!(decoded.input, Some(Input::Login(_)));
     session
 }
 
@@ -99,7 +100,7 @@ fn oversized() {
     let mut session = logged_in();
     let decoded = session.handle_bytes(&packet, 0).unwrap();
     assert_eq!(decoded.consumed, packet.len());
-    assert!(matches!(decoded.input, Some(Input::Data(payload)) if payload.len() == 2045));
+    assert_matches!(decoded.input, Some(Input::Data(payload)) if payload.len() == 2045);
 }
 
 #[test]
@@ -148,7 +149,7 @@ fn other_protocols() {
         &[0x00; 64],
     ] {
         let violation = violation(awaiting_login(), bytes);
-        assert!(matches!(violation, Violation::Frame(_)), "{violation:?}");
+        assert_matches!(violation, Violation::Frame(_));
         assert!(!debug_text(&violation).is_empty());
     }
 }
@@ -170,7 +171,7 @@ fn logout_ends_the_session_before_and_after_login() {
     for mut session in [awaiting_login(), logged_in()] {
         let decoded = session.handle_bytes(b"\x00\x01O\x00\x02UQ", 0).unwrap();
         assert_eq!(decoded.consumed, 3);
-        assert!(matches!(decoded.input, Some(Input::Logout)));
+        assert_matches!(decoded.input, Some(Input::Logout));
         assert_eq!(session.state(), State::Ended);
         // Bytes after a logout are not read.
         let decoded = session.handle_bytes(b"\x00\x02UQ", 0).unwrap();

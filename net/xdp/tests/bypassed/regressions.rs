@@ -1,5 +1,6 @@
 //! Regression tests of the bypass.
 
+use std::assert_matches;
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 use std::thread;
@@ -149,7 +150,7 @@ fn responses_follow_a_new_next_hop(kind: Kind) {
     assert_eq!(world.read(&mut peer, 4), b"fill");
     // A late acknowledgement with the new address returns the connection at once, which is right, too.
     let reason = driver(&mut world).path_status(id).unwrap().reason;
-    assert!(matches!(reason, None | Some(FallbackReason::NextHop)), "{reason:?}");
+    assert_matches!(reason, None | Some(FallbackReason::NextHop));
 }
 
 /// Regression: the route moved to a router to which the kernel had never sent anything, so nothing resolved its

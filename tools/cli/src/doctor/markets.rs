@@ -109,6 +109,7 @@ fn lacking(pairs: &[&InstrumentConfig], has_setting: impl Fn(&InstrumentFields) 
 mod tests {
     use super::super::finding::Status;
     use super::*;
+    use std::assert_matches;
 
     const PRESET: &str = include_str!("../../../../docs/reference/venue-continuous.toml");
 
@@ -132,7 +133,7 @@ mod tests {
             ("static_collar = \"5%\"", "", "without static_collar"),
         ] {
             let warnings = warnings(&PRESET.replace(present, other));
-            assert!(matches!(&warnings[..], [only] if only.contains(named)), "{present}: {warnings:?}");
+            assert_matches!(&warnings[..], [only] if only.contains(named), "{present}: {warnings:?}");
         }
     }
 }

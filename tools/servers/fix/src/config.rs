@@ -113,6 +113,7 @@ impl Config {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
 
     /// Every later release must accept this file, with the same meaning (docs/reference/compatibility.md).
     #[test]
@@ -160,6 +161,6 @@ mod tests {
             let error = Config::parse(&format!("gateways = [\"a:1\"]\n{line}")).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
-        assert!(matches!(Config::parse(""), Err(ConfigError::NoGateway)));
+        assert_matches!(Config::parse(""), Err(ConfigError::NoGateway));
     }
 }

@@ -1,6 +1,7 @@
 //! Loading an image restores the state, and a corrupt image is rejected.
 
 use super::*;
+use core::assert_matches;
 
 /// Live orders of every kind: plain, reserve, good-till-time, hidden, on another channel, and
 /// stops.
@@ -173,7 +174,7 @@ fn damage(image: &Captured) {
         }
         let mut longer = image.clone();
         longer.sections[section].push(0);
-        assert!(matches!(longer.load(), Err(LoadError::Trailing { .. })));
+        assert_matches!(longer.load(), Err(LoadError::Trailing { .. }));
     }
     assert!(refused > 500 && other > 300, "{refused} {other}");
 }
@@ -191,14 +192,14 @@ fn rejects_excess_capacity_and_misordered_sections() {
     let sections: Vec<_> = sections.map(|(tag, bytes)| (*tag, &bytes[..])).collect();
     let capacity = Capacity { state_bytes_max: 1 << 30, ..Capacity::default() };
     let refused = StateMachine::load_image(capacity, &sections).unwrap_err();
-    assert!(matches!(refused, LoadError::Capacity(_)), "{refused}");
+    assert_matches!(refused, LoadError::Capacity(_), "{refused}");
     let mut newer = image.clone();
     newer.sections[0][0] += 1;
     let found = IMAGE_VERSION + 1;
     assert_eq!(newer.load().unwrap_err(), LoadError::Version { found });
     let mut swapped = image.clone();
     swapped.tags.swap(2, 3);
-    assert!(matches!(swapped.load(), Err(LoadError::Section { .. })));
+    assert_matches!(swapped.load(), Err(LoadError::Section { .. }));
     let mut short = image.clone();
     short.tags.pop();
     let last = *image.tags.last().unwrap();

@@ -4,6 +4,7 @@ use super::*;
 use crate::server::subscriber::Phase;
 use crate::shared::{Snapshot, SnapshotKind, Ticket};
 use Seen::{Closed, EndOfSession, Heartbeat};
+use std::assert_matches;
 
 /// Marks the made-up messages of a snapshot.
 const BOOK: StreamId = StreamId(99);
@@ -112,5 +113,5 @@ fn stalled_readers_hold_a_limited_number_of_snapshots() {
     assert_eq!(node.drain(&mut reading), complete(0..5 * LARGE));
     assert_eq!(node.drain(&mut stalled[5]), complete(0..LARGE));
     let evicted = node.drain(&mut stalled[0]);
-    assert!(matches!(&evicted[1..], [Seen::Messages(_, got), Closed] if got.end < LARGE));
+    assert_matches!(&evicted[1..], [Seen::Messages(_, got), Closed] if got.end < LARGE);
 }

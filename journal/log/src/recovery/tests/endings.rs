@@ -4,6 +4,7 @@ use super::*;
 use crate::BATCH_HEADER_LENGTH;
 use crate::directory::OWED_UNKNOWN;
 use crate::storage::{Fault, FaultyStorage};
+use std::assert_matches;
 
 #[test]
 fn r01_zeros_after_the_last_batch_are_a_clean_end() {
@@ -104,11 +105,9 @@ fn r05_damage_is_repaired_from_the_log_buffer() {
         crashed.damage(crashed.position(index).plus(8), |byte| byte ^ 0x40);
         let recovery = crashed.recover_and_apply(Some(&crashed.ring));
         assert_eq!(recovery.tail.index, 12);
-        assert!(matches!(
-            recovery.findings[..],
+        assert_matches!(recovery.findings[..],
             [Finding::Repaired { index: at, .. }, Finding::TakenFromLogBuffer { batches: 1, .. }]
-            if at == index
-        ));
+            if at == index);
     }
 }
 
@@ -128,7 +127,7 @@ fn r07_damage_that_a_later_commit_index_proves_is_refused() {
         let victim = crashed.position(index).plus(30);
         crashed.damage(victim, |byte| byte ^ 2);
         let witness = crashed.assert_damaged(None, index);
-        assert!(matches!(witness, Witness::LaterBatch { commit_index, .. } if commit_index >= index));
+        assert_matches!(witness, Witness::LaterBatch { commit_index, .. } if commit_index >= index);
         crashed.damage(victim, |byte| byte ^ 2);
     }
     crashed.damage(crashed.position(10).plus(30), |byte| byte ^ 2);
@@ -149,7 +148,7 @@ fn r07_every_other_witness_refuses_too() {
     let mut ring = crashed.ring.clone();
     ring[4096..].fill(0);
     let witness = crashed.assert_damaged(Some(&ring), 8);
-    assert!(matches!(witness, Witness::LogBufferDurable { .. }));
+    assert_matches!(witness, Witness::LogBufferDurable { .. });
     // The log buffer's commit index proves it.
     ring[384..392].fill(0);
     ring[520..528].copy_from_slice(&8u64.to_le_bytes());
@@ -163,8 +162,8 @@ fn r07_every_other_witness_refuses_too() {
     torn(&crashed, 8);
     let options = RecoveryOptions { witness_index: 8, ..crashed.options(None) };
     let refused = recover(&crashed.storage, &crashed.meta, &options);
-    assert!(matches!(refused, Err(RecoveryError::Damaged(damage))
-        if damage.witness == Witness::Given { index: 8 }));
+    assert_matches!(refused, Err(RecoveryError::Damaged(damage))
+        if damage.witness == Witness::Given { index: 8 });
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Rows R9 to R20: formats, files and the hard state.
 
 use super::*;
+use std::assert_matches;
 
 #[test]
 fn r09_rejects_newer_batch_format() {
@@ -60,10 +61,10 @@ fn r11_a_damaged_segment_header_is_rewritten() {
         crashed.damage_file(&segment_name(0), at, |byte| byte ^ 0x11);
         let recovery = crashed.recover(None).unwrap();
         assert_eq!(recovery.tail.index, 4);
-        assert!(matches!(
+        assert_matches!(
             recovery.findings[..],
             [Finding::LogBufferMissing { .. }, Finding::SegmentHeaderDamaged { segment: 0, .. }]
-        ));
+        );
         if at % 64 == 0 {
             crashed.recover_and_apply(None);
             assert_eq!(crashed.storage.get(&segment_name(0)).unwrap(), good);
@@ -137,7 +138,7 @@ fn r14_ignores_foreign_log_buffer() {
 fn r15_reports_missing_log_buffer() {
     let crashed = Crashed::new(5, 0, 1, false);
     let recovery = crashed.recover_and_apply(None);
-    assert!(matches!(recovery.findings[..], [Finding::LogBufferMissing { .. }]));
+    assert_matches!(recovery.findings[..], [Finding::LogBufferMissing { .. }]);
 }
 
 #[test]
@@ -145,7 +146,7 @@ fn r16_one_damaged_hard_state_slot_is_reported() {
     let crashed = Crashed::new(5, 0, 1, false);
     crashed.damage_file(HARD_STATE_NAME, 20, |byte| !byte);
     let recovery = crashed.recover_and_apply(Some(&crashed.ring));
-    assert!(matches!(recovery.findings[0], Finding::HardStateSlotDamaged { .. }));
+    assert_matches!(recovery.findings[0], Finding::HardStateSlotDamaged { .. });
 }
 
 /// Regression: if the newer slot was damaged, the older one named no log buffer or that of an earlier run. So the
@@ -167,11 +168,11 @@ fn r17_a_lost_hard_state_is_refused_unless_the_journal_is_empty() {
     crashed.damage_file(HARD_STATE_NAME, 20, |byte| !byte);
     crashed.damage_file(HARD_STATE_NAME, 4196, |byte| !byte);
     let refused = crashed.recover(Some(&crashed.ring));
-    assert!(matches!(refused, Err(RecoveryError::HardState(HardStateError::Damaged { .. }))));
+    assert_matches!(refused, Err(RecoveryError::HardState(HardStateError::Damaged { .. })));
     crashed.storage.put(HARD_STATE_NAME, &good[..100]);
-    assert!(matches!(crashed.recover(None), Err(RecoveryError::HardState(_))));
+    assert_matches!(crashed.recover(None), Err(RecoveryError::HardState(_)));
     crashed.storage.delete(HARD_STATE_NAME).unwrap();
-    assert!(matches!(crashed.recover(None), Err(RecoveryError::HardState(_))));
+    assert_matches!(crashed.recover(None), Err(RecoveryError::HardState(_)));
     let empty = Crashed::new(0, 0, 1, false);
     empty.storage.delete(HARD_STATE_NAME).unwrap();
     assert_eq!(empty.recover_and_apply(None).hard_state, HardState::default());

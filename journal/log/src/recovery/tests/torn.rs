@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::directory::{Acknowledged, OWED_UNKNOWN, StoredMembership};
+use std::assert_matches;
 
 const SECTOR: u64 = 512;
 
@@ -131,7 +132,7 @@ fn r34_a_replica_keeps_the_commit_that_its_torn_write_shows() {
     release_log_buffer(&crashed);
     let sector = (crashed.position(4).0 + 1_000) / SECTOR * SECTOR;
     fill(&crashed, sector..sector + SECTOR, 0);
-    assert!(matches!(crashed.assert_damaged(None, 4), Witness::LaterBatch { .. }), "a single node had synced it");
+    assert_matches!(crashed.assert_damaged(None, 4), Witness::LaterBatch { .. }, "a single node had synced it");
     let recovery = recover_replica(&crashed).unwrap();
     assert!(!has_evidence(&recovery));
     assert_eq!((recovery.tail.index, recovery.torn_commit), (3, Acknowledged { term: 1, index: 5 }));

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::storage::UNREADABLE_BLOCK;
+use std::assert_matches;
 
 fn make_unreadable(crashed: &Crashed, position: LogPosition) {
     let (segment, offset) = locate(position, &crashed.meta);
@@ -32,7 +33,7 @@ fn the_log_buffer_repairs_any_unreadable_block() {
 fn an_unreadable_committed_batch_is_damage() {
     let crashed = Crashed::new(14, 0, 1, false);
     make_unreadable(&crashed, LogPosition(DATA));
-    assert!(matches!(crashed.recover(None), Err(RecoveryError::Damaged(_))));
+    assert_matches!(crashed.recover(None), Err(RecoveryError::Damaged(_)));
 }
 
 #[test]
@@ -69,5 +70,5 @@ fn a_replay_without_checksums_does_not_return_an_unreadable_batch() {
             Err(error) => break error,
         }
     };
-    assert!(matches!(error, crate::reader::ReadError::Storage(error) if error.is_media_error()));
+    assert_matches!(error, crate::reader::ReadError::Storage(error) if error.is_media_error());
 }

@@ -14,6 +14,7 @@ use lockstep_publisher::store::{Cursor, FeedStore, ReadError, StoreError, StoreW
 use lockstep_record::event::NullSink;
 use lockstep_storage::replay::Replayer;
 use lockstep_storage::snapshot::{load, save};
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
@@ -202,7 +203,7 @@ fn damage_is_not_served_and_heals_in_the_last_two_days() {
         patch(&node.file(day), |bytes| bytes[100] ^= 1);
         assert_eq!(node.stream(SESSION), Err(ReadError::Damaged));
         let flushed = node.writer.as_mut().unwrap().flush();
-        assert!(matches!(flushed, Err(StoreError::Damaged { stream: 0, .. })));
+        assert_matches!(flushed, Err(StoreError::Damaged { stream: 0, .. }));
         node.publish(&fixture);
         let stored = node.stream(SESSION).unwrap();
         if day == 1 {

@@ -9,6 +9,7 @@ use crate::support::wait::wait_until;
 use crate::venue::VenueOptions;
 use lockstep_record::Side;
 use lockstep_runtime::counters::CounterId;
+use std::assert_matches;
 use std::os::unix::net::UnixStream;
 use std::process::Output;
 
@@ -156,7 +157,7 @@ fn every_command_of_the_runbook_works_on_a_default_venue() {
     let [mut buyer, mut seller] = logins.map(|login| {
         let mut client = Raw::connect(venue.address);
         client.send(&login_packet(&login));
-        assert!(matches!(client.next_packet(), Packet::Accepted(_)));
+        assert_matches!(client.next_packet(), Packet::Accepted(_));
         client
     });
     for user_ref in 1..=2 {

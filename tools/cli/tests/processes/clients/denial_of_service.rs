@@ -6,6 +6,7 @@ use crate::support::raw::{Packet, Raw, Witness, bid, login_packet};
 use crate::support::wait::TIMEOUT;
 use crate::venue::VenueOptions;
 use lockstep_runtime::counters::CounterId;
+use std::assert_matches;
 use std::net::TcpStream;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -86,7 +87,7 @@ fn login_flood_does_not_block_legitimate_clients() {
         // If this host is so busy that the login timeout may have expired, the client retries.
         if is_in_time {
             let packet = participant.next_packet();
-            assert!(matches!(packet, Packet::Accepted(_)), "{packet:?}");
+            assert_matches!(packet, Packet::Accepted(_));
             logged_in_count += 1;
         }
     }
@@ -113,7 +114,7 @@ fn failed_logins_from_same_address_do_not_lock_out_known_users() {
     }
     assert_eq!(fixture.counter(CounterId::LoginsLimited), 1, "the limit holds");
     let participant = directory.login(1, 0).expect("login");
-    assert!(matches!(response(&participant), Packet::Accepted(_)), "this user has logged in before");
+    assert_matches!(response(&participant), Packet::Accepted(_), "this user has logged in before");
     let newcomer = directory.login(3, 0).expect("login");
     assert_eq!(response(&newcomer), Packet::Rejected(b'A'));
     stop_cleanly(venue);
@@ -141,7 +142,7 @@ fn login_limits_use_address_from_proxy_header() {
     assert_eq!(fixture.counter(CounterId::LoginsLimited), 1);
     let participant = fixture.directory.login(1, 0).expect("login");
     assert_eq!(response(66, &participant), Packet::Rejected(b'A'), "the attacker's address");
-    assert!(matches!(response(1, &participant), Packet::Accepted(_)));
+    assert_matches!(response(1, &participant), Packet::Accepted(_));
     // A connection without a PROXY header cannot log in.
     let mut client = Raw::connect(venue.address);
     client.send(&login_packet(&participant));

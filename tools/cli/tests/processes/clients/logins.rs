@@ -8,6 +8,7 @@ use crate::venue::VenueOptions;
 use lockstep_runtime::counters::CounterId;
 use lockstep_venue_runner::process::VenueProcess;
 use lockstep_wire::soup::{CLIENT_HEARTBEAT, Login};
+use std::assert_matches;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 #[test]
@@ -224,7 +225,7 @@ fn the_close_expires_day_orders_on_every_stream_and_ends_the_session() {
     let expired = (b'C', b'E');
     assert_eq!(letters, [expired, expired, expired, (b'S', b'E'), (b'Z', 0)], "C11");
     let packets = idle.receive_until_closed();
-    assert!(matches!(&packets[..], [.., Packet::Message(_, m), Packet::EndOfSession] if m[..1] == *b"S"));
+    assert_matches!(&packets[..], [.., Packet::Message(_, m), Packet::EndOfSession] if m[..1] == *b"S");
     // L5: no client can log in until the next day opens, also after a restart.
     stop_cleanly(venue);
     let venue = fixture.start();

@@ -11,6 +11,7 @@ use lockstep_client::feed::{Book, Subscriber, Subscription};
 use lockstep_client::{Change, NewOrder, Price, Side, Traders};
 use lockstep_net::EpollDriver;
 use lockstep_record::Quantity;
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 /// One tick of AAPL, 0.01.
@@ -94,7 +95,7 @@ fn refused_quote_is_repeated_only_after_a_pause() {
     wait_until("two refusals", || {
         let before = Instant::now();
         let observe = &mut |_, change: &Change| {
-            assert!(matches!(change, Change::Refused { .. }), "{change:?}");
+            assert_matches!(change, Change::Refused { .. });
             refusals.push(before..Instant::now());
         };
         orders.poll(observe).expect("valid responses");

@@ -12,6 +12,7 @@ use lockstep_record::Side;
 use lockstep_runtime::counters::CounterId;
 use lockstep_test_venues::gateway::GatewayDir;
 use serde_json::Value;
+use std::assert_matches;
 use std::io::{Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -37,7 +38,7 @@ fn monitor_follows_a_node_that_is_absent_frozen_killed_and_restarted() {
     venue.freeze().expect("a signal");
     let samples = monitor.expect("frozen", false);
     assert_eq!(samples[..2], dead);
-    assert!(matches!(&samples[2..], [age] if age.starts_with("lockstep_heartbeat_age_seconds ")));
+    assert_matches!(&samples[2..], [age] if age.starts_with("lockstep_heartbeat_age_seconds "));
     let state = monitor
         .await_state("stale data", |it| it["node"]["data"]["state"] == "frozen" && it["status"]["stale"] == true);
     assert_eq!(state["status"]["data"]["pid"], venue.id());
@@ -159,7 +160,7 @@ fn client_text_and_password_hashes_reach_no_response() {
     login[3..9].copy_from_slice(b"<q>\"}\\");
     let mut client = Raw::connect(venue.address);
     client.send(&login);
-    assert!(matches!(client.next_packet(), Packet::Rejected(_)));
+    assert_matches!(client.next_packet(), Packet::Rejected(_));
     let mut hostile = bid(1);
     let symbol = hostile.windows(4).position(|it| it == b"AAPL").expect("a symbol");
     hostile[symbol..symbol + 8].copy_from_slice(b"<q>\"}\\=,");

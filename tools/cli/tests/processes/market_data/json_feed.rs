@@ -12,6 +12,7 @@ use lockstep_record::Side;
 use lockstep_runtime::process::signals;
 use lockstep_venue_runner::child::{Running, WithDeadline};
 use serde_json::{Value, json};
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -81,7 +82,7 @@ impl Gateway {
     fn stop(mut self) {
         signals::terminate(self.process.id()).expect("a signal");
         let frame = self.socket.read().expect("a frame");
-        assert!(matches!(&frame, Message::Close(Some(it)) if u16::from(it.code) == 1001), "{frame:?}");
+        assert_matches!(&frame, Message::Close(Some(it)) if u16::from(it.code) == 1001);
         let output = self.process.finish().expect("an exit");
         assert!(output.status.success(), "{output:?}");
     }

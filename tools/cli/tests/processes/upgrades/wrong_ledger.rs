@@ -18,6 +18,7 @@ use lockstep_record::Amount;
 use lockstep_runtime::counters::CounterId;
 use lockstep_storage::snapshot::{LoadedSnapshot, open_newest, save};
 use lockstep_testkit_core::SavedImage;
+use std::assert_matches;
 use std::path::Path;
 
 /// See `FORGETFUL_RELEASE` in the state machine.
@@ -172,13 +173,13 @@ fn without_a_running_release_the_guide_finds_the_last_point_on_which_the_binarie
     stop_cleanly(venue);
     let digests =
         |printed: &str| Vec::from_iter(printed.lines().filter(|it| it.starts_with("digest  ")).map(str::to_owned));
-    assert!(matches!(&digests(&preset.run(&compare))[..], [first, second] if first == second));
+    assert_matches!(&digests(&preset.run(&compare))[..], [first, second] if first == second);
 
     let venue = node.start(wrong.as_ref()).expect("the node listens");
     preset.run(PAYMENT);
     // No later batch has the digest of this one.
     let printed = preset.run(&compare);
-    assert!(matches!(&digests(&printed)[..], [first, second] if first != second), "{printed}");
+    assert_matches!(&digests(&printed)[..], [first, second] if first != second, "{printed}");
     preset.run(&format!("{wrong} snapshot take"));
     preset.await_backup();
     stop_cleanly(venue);

@@ -2,6 +2,7 @@ use super::*;
 use crate::testing::{Harness, Received, decode, encode, encode_from, settings};
 use crate::time::format_timestamp;
 use proptest::prelude::*;
+use std::assert_matches;
 
 const LOGON: &str = "35=A|98=0|108=30";
 
@@ -291,7 +292,7 @@ fn long_resend_is_paced_and_an_evicted_report_is_never_gap_filled() {
     assert_eq!(output[500], "1202: 35=8|11=last");
 
     let output = rig.send(1204, "35=2|7=2|16=0");
-    assert!(matches!(&output[..], [logout] if logout.contains("35=5|58=cannot resend message 2:")), "{output:?}");
+    assert_matches!(&output[..], [logout] if logout.contains("35=5|58=cannot resend message 2:"), "{output:?}");
 }
 
 #[test]

@@ -12,6 +12,7 @@ use lockstep_server_common::translator::wire_client_id;
 use lockstep_wire::ouch::outbound::{Rejected, SelfMatchCanceled};
 use lockstep_wire::ouch::{AppendageBuffer, OptionTag};
 use serde_json::{Value, json};
+use std::assert_matches;
 
 #[test]
 fn an_order_is_taken_exactly_or_refused_with_its_field() {
@@ -112,7 +113,7 @@ fn an_order_sums_its_fills_and_states_no_outcome_if_its_end_is_missing() {
     script.session.handle_disconnect();
     script.log_in(0);
     script.restate_nothing(3);
-    assert!(matches!(script.session.history.get(102).unwrap().status, Status::EndedInGap(_)));
+    assert_matches!(script.session.history.get(102).unwrap().status, Status::EndedInGap(_));
     assert_eq!(script.order(102), Value::Null);
 }
 

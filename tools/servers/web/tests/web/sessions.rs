@@ -6,6 +6,7 @@ use lockstep_record::{OrderReference, SessionName};
 use lockstep_web::{Checkpoint, CheckpointError, HubError, Limits, SharedHub};
 use lockstep_wire::itch;
 use serde_json::json;
+use std::assert_matches;
 
 const NEXT_SESSION: [u8; 10] = *b"  20260103";
 
@@ -167,7 +168,7 @@ fn a_contradictory_message_makes_the_data_stale_until_a_reset() {
     let payload = &encode!(itch::OrderDelete { header: venue.header(), order_reference: OrderReference(77) });
     let event = FeedEvent::Message { number: venue.next_number, payload };
     let result = venue.hub.lock().handle_event(&event, venue.now());
-    assert!(matches!(result, Err(HubError::Book(_))));
+    assert_matches!(result, Err(HubError::Book(_)));
     venue.trade_hidden(100, 1);
     venue.event(FeedEvent::InSync);
     assert!(!is_live(&venue));

@@ -8,6 +8,7 @@ use crate::flow::{FlowError, Totals};
 use crate::support::fixture::{plan, stop_cleanly};
 use crate::support::wait::TIMEOUT;
 use lockstep_venue_runner::process::{Ended, VenueProcess};
+use std::assert_matches;
 use std::time::Duration;
 
 /// An audit of less than this proves little.
@@ -80,13 +81,13 @@ fn audit_detects_lost_acknowledged_order() {
     std::fs::rename(saved, directory.journal()).expect("rename");
     let older = replay(&directory.journal()).expect("a valid older journal");
     let hashes = compare_hashes(ended.state(), &older);
-    assert!(matches!(hashes, Err(AuditError::Hash { .. })), "{hashes:?}");
+    assert_matches!(hashes, Err(AuditError::Hash { .. }));
     let sessions = compare_sessions(&kill_loop.flow, &older.machine);
-    assert!(matches!(sessions, Err(AuditError::Session { .. })), "{sessions:?}");
+    assert_matches!(sessions, Err(AuditError::Session { .. }));
     // A client that logs in detects it too, because its session has ended.
     let venue = kill_loop.fixture.start();
     let found = kill_loop.flow.connect(venue.address, Duration::from_secs(2));
-    assert!(matches!(found, Err(FlowError::Timeout { .. })), "{found:?}");
+    assert_matches!(found, Err(FlowError::Timeout { .. }));
 }
 
 /// If the journal loses messages that clients received, its check detects that before the restart, and the clients

@@ -14,6 +14,7 @@ use lockstep_runtime::counters::CounterId;
 use lockstep_runtime::process::signals;
 use lockstep_venue_runner::child::WithDeadline;
 use lockstep_xdp::VirtualWire;
+use std::assert_matches;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::process::Command;
@@ -34,7 +35,7 @@ fn clients_trade_through_upgrades_between_all_drivers() {
     for (round, driver) in [best, "epoll", "epoll", best].into_iter().enumerate() {
         slow.send(pieces.next().expect("a piece"));
         if round == 1 {
-            assert!(matches!(slow.next_packet(), Packet::Accepted(_)));
+            assert_matches!(slow.next_packet(), Packet::Accepted(_));
         }
         rig.configure(&format!("driver = \"{driver}\""));
         let pid = rig.upgrade();

@@ -8,6 +8,7 @@ use crate::trading::store::{Page, QueryError, Reader, Statuses};
 use lockstep_record::ouch::{api_key, flag};
 use lockstep_server_common::translator::wire_client_id;
 use lockstep_wire::ouch::outbound::FirmSession;
+use std::assert_matches;
 
 /// What the venue reports of a script's session, whose last order had `last_number`.
 fn listed(script: &Script, last_number: u32, open_orders: u32) -> FirmSession {
@@ -162,7 +163,7 @@ fn a_revoked_key_leaves_a_gap_that_ends_once_it_has_no_orders() {
         revoked.cancel(10, QUANTITY);
         let history = reader(tables, &with_revoked(&revoked, 0, &other, 11));
         let Err(QueryError::Gap(gap)) = history.fills(&EVERYTHING, None) else { panic!("no gap") };
-        assert!(matches!(history.order(110), Err(QueryError::Gap(_))));
+        assert_matches!(history.order(110), Err(QueryError::Gap(_)));
         assert_eq!(history.orders(&EVERYTHING, Statuses::Open).unwrap().len(), 1);
 
         trade(&mut other, 13);

@@ -57,7 +57,7 @@ const REPLAY: Bench = Bench {
     name: "replay",
     size: ("--records", 50_000),
     options: &[],
-    functions: &["lockstep_storage::replay::Replayer::apply"],
+    functions: &["<lockstep_storage::replay::Replayer>::apply"],
 };
 
 /// Instructions per operation, by the name of the bench.

@@ -16,12 +16,11 @@ const ROWS: [(&str, u32, [&str; 3]); 4] = [
     ("lone-follower", LONE_REQUESTS, ["measure_lone", "cluster::cycle_follower", "cluster::order_thread"]),
 ];
 /// The simulated network and disk stand for the kernel, so these functions and their callees do not count.
-const SIMULATED: [&str; 5] = [
+const SIMULATED: [&str; 4] = [
     "lockstep_net::memory::",
     "lockstep_journal::storage::memory::",
     "lockstep_journal::storage::lane::",
     "lockstep_journal::storage::deferred::",
-    "lockstep_journal::storage::StorageFile::write_log",
 ];
 /// Callgrind counts `rep movsb` and `rep stosb` once for each byte. This makes glibc use its vector loops instead.
 const GLIBC_TUNABLES: &str =

@@ -17,12 +17,12 @@ fn target_cpu() -> String {
     named.unwrap_or("baseline").to_owned()
 }
 
-/// The profile's directory name, from `target/HOST/PROFILE/build/CRATE/out`. Cargo's `PROFILE`
+/// The profile's directory name, from `target/HOST/PROFILE/build/…/out`. Cargo's `PROFILE`
 /// variable is only ever `debug` or `release`.
 fn profile() -> String {
     let out = std::env::var("OUT_DIR").unwrap_or_default();
-    let directory = std::path::Path::new(&out).ancestors().nth(3);
-    let name = directory.and_then(|directory| directory.file_name());
+    let build = std::path::Path::new(&out).ancestors().find(|directory| directory.ends_with("build"));
+    let name = build.and_then(|build| build.parent()?.file_name());
     name.map_or("unknown".into(), |name| name.to_string_lossy().into_owned())
 }
 

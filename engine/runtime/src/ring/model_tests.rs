@@ -6,9 +6,10 @@
 
 use super::cursor::{Cursors, Head, Tail};
 use loom::cell::UnsafeCell;
-use loom::sync::Arc;
 use loom::sync::atomic::{AtomicU64, Ordering};
 use loom::thread;
+// Not the one of `loom`: when a race is found, it is dropped outside the model, and that aborts the process.
+use std::sync::Arc;
 
 const CAPACITY: u64 = 32;
 const PADDING: u64 = u64::MAX;
@@ -84,8 +85,8 @@ const ATTEMPTS: usize = 2;
 /// several rounds and a full ring occur. Each consumer must see each published frame once and in order. Returns the
 /// highest number of frames that any interleaving published.
 fn run(orders: Orders, consumers: usize, frames: &'static [u64]) -> usize {
-    let most = std::sync::Arc::new(std::sync::atomic::AtomicUsize::new(0));
-    let seen_most = std::sync::Arc::clone(&most);
+    let most = Arc::new(std::sync::atomic::AtomicUsize::new(0));
+    let seen_most = Arc::clone(&most);
     let mut model = loom::model::Builder::new();
     model.preemption_bound = Some(PREEMPTIONS_MAX);
     model.check(move || {

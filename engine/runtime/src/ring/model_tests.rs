@@ -8,7 +8,7 @@ use super::cursor::{Cursors, Head, Tail};
 use loom::cell::UnsafeCell;
 use loom::sync::atomic::{AtomicU64, Ordering};
 use loom::thread;
-// Not the one of `loom`: when a race is found, it is dropped outside the model, and that aborts the process.
+use std::rc::Rc;
 use std::sync::Arc;
 
 const CAPACITY: u64 = 32;
@@ -90,10 +90,12 @@ fn run(orders: Orders, consumers: usize, frames: &'static [u64]) -> usize {
     let mut model = loom::model::Builder::new();
     model.preemption_bound = Some(PREEMPTIONS_MAX);
     model.check(move || {
-        let shared = Arc::new(Shared::new(orders, consumers));
+        // The model's threads are coroutines of one thread. The `Arc` of `loom` would abort the process after a race,
+        // because it is then dropped outside the model.
+        let shared = Rc::new(Shared::new(orders, consumers));
         let readers: Vec<_> = (0..consumers)
             .map(|consumer| {
-                let shared = Arc::clone(&shared);
+                let shared = Rc::clone(&shared);
                 thread::spawn(move || {
                     let mut reader = Reader::new(consumer);
                     (0..ATTEMPTS).for_each(|_| reader.poll(&shared, frames));

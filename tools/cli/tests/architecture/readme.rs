@@ -50,8 +50,8 @@ fn the_test_of_each_promise_exists() {
             let (name, rest) = link.split_once("`](../../").expect(row);
             let (path, _) = rest.split_once(')').expect(row);
             let source = read(path);
-            // A Rust function, a Python function, or a job of a workflow.
-            let definitions = [format!("fn {name}("), format!("def {name}("), format!("\n  {name}:\n")];
+            // A Rust function or a Python function.
+            let definitions = [format!("fn {name}("), format!("def {name}(")];
             assert!(definitions.iter().any(|it| source.contains(it)), "{path} does not define {name}");
         }
     }

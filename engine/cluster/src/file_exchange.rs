@@ -109,10 +109,10 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
         let archive = parts.archive.clone();
         let length = meta.segment_data_length;
         let node = NodeId(config.cluster.node);
-        let has_log = |peer: &NodeId| membership.is_voter(node) && stored.members.get(peer.0).is_some();
-        let standbys = membership.learners.iter().filter(has_log).collect();
+        let has_log = |peer: &NodeId| membership.is_member(*peer) && stored.members.get(peer.0).is_some();
+        let peers = nodes.iter().copied().filter(has_log).collect();
         let mut exchange = Self {
-            holders: Holders { node, membership, standbys },
+            holders: Holders { node, membership, peers },
             membership_index: members::is_member(&stored.membership, node).then_some(stored.membership.index),
             addresses: addresses.filter(|(node, _)| nodes.contains(node)).collect(),
             names,
@@ -184,7 +184,7 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
     }
 
     /// Whether this node may accept the end of its log, because the peers `asked` have no more. `may_wait`: absent
-    /// standbys still have time to connect.
+    /// peers still have time to connect.
     pub fn has_asked_enough(&self, asked: &[u64], has_later_batch: bool, may_wait: bool) -> bool {
         self.holders.is_enough(asked, has_later_batch, may_wait)
     }
@@ -240,16 +240,19 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
 struct Holders {
     node: NodeId,
     membership: Membership,
-    /// The learners that have ever connected, if this node is a voter. An election finds a longer log only among the
-    /// voters.
-    standbys: Vec<NodeId>,
+    /// The other members that have ever connected.
+    peers: Vec<NodeId>,
 }
 
 impl Holders {
     fn is_enough(&self, asked: &[u64], has_later_batch: bool, may_wait: bool) -> bool {
         let was_asked = |node: &NodeId| asked.contains(&node.0);
-        let Membership { voters, leaving_voters, .. } = self.membership;
-        if may_wait && !self.standbys.iter().all(was_asked) {
+        let Membership { voters, leaving_voters, learners, .. } = self.membership;
+        // An election finds a longer log only among the voters, so a voter asks its standbys. And a truncation may
+        // destroy the only copy of a later batch, while any peer may have the batches before that one.
+        let is_awaited =
+            |peer: &&NodeId| has_later_batch || (self.membership.is_voter(self.node) && learners.contains(**peer));
+        if may_wait && !self.peers.iter().filter(is_awaited).all(was_asked) {
             return false;
         }
         // This node and the absent voters may have committed the batch among themselves.
@@ -265,10 +268,18 @@ impl Holders {
 mod tests {
     use super::*;
 
+    /// The holders as node 1 sees them, after all peers have connected once.
+    fn holders(voters: &[u64], standbys: &[u64]) -> Holders {
+        let ids = |nodes: &[u64]| nodes.iter().copied().map(NodeId).collect::<Vec<_>>();
+        let learners = NodeSet::new(&ids(standbys)).unwrap();
+        let membership = Membership { learners, ..Membership::with_voters(&ids(voters)).unwrap() };
+        let peers = membership.nodes().into_iter().filter(|node| node.0 != 1).collect();
+        Holders { node: NodeId(1), membership, peers }
+    }
+
     #[test]
     fn intact_batches_are_kept_while_the_absent_voters_may_have_committed_them() {
-        // Node 1 asks. The columns: voters, standbys, the peers without a copy, whether intact batches follow, the
-        // result.
+        // The columns: voters, standbys, the peers without a copy, whether intact batches follow, the result.
         for (voters, standbys, asked, has_later_batch, is_enough) in [
             (&[1, 2, 3][..], &[4][..], &[][..], false, true),
             (&[1, 2, 3], &[4], &[2, 4], true, false),
@@ -281,12 +292,29 @@ mod tests {
             (&[1], &[2, 3], &[3], true, true),
             (&[1], &[], &[], true, true),
         ] {
-            let ids = |nodes: &[u64]| nodes.iter().copied().map(NodeId).collect::<Vec<_>>();
-            let membership = Membership::with_voters(&ids(voters)).unwrap();
-            let holders = Holders { node: NodeId(1), membership, standbys: ids(standbys) };
+            let holders = holders(voters, standbys);
             assert_eq!(holders.is_enough(asked, has_later_batch, false), is_enough, "{voters:?}, {asked:?}");
-            let has_asked_standbys = standbys.iter().all(|standby| asked.contains(standby));
-            assert_eq!(holders.is_enough(asked, has_later_batch, true), is_enough && has_asked_standbys);
+        }
+    }
+
+    #[test]
+    fn a_voter_awaits_its_standbys_and_a_node_with_later_batches_awaits_all_peers() {
+        // The columns are those of the test above.
+        for (voters, standbys, asked, has_later_batch, is_enough) in [
+            (&[1, 2, 3][..], &[4][..], &[2, 3][..], false, false),
+            (&[1, 2, 3], &[4], &[4], false, true),
+            (&[1, 2, 3], &[4], &[2, 3], true, false),
+            (&[1, 2, 3], &[4], &[2, 3, 4], true, true),
+            (&[1, 2, 3, 4, 5], &[], &[2, 3, 4], true, false),
+            (&[1], &[2, 3], &[3], false, false),
+            (&[1], &[], &[], true, true),
+            (&[2], &[1, 3], &[], false, true),
+            (&[2], &[1, 3], &[2], true, false),
+            (&[2], &[1, 3], &[2, 3], true, true),
+            (&[2, 3, 4], &[1], &[2, 3], true, false),
+        ] {
+            let holders = holders(voters, standbys);
+            assert_eq!(holders.is_enough(asked, has_later_batch, true), is_enough, "{voters:?}, {asked:?}");
         }
     }
 }

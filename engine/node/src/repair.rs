@@ -72,8 +72,8 @@ pub struct RepairingNode<S: Storage, D> {
     begun_ns: u64,
     /// The time until which no peer is taken to be absent.
     quiet_until_ns: u64,
-    /// The time until which the backup and every standby are awaited. `None` once that time has passed.
-    standbys_until_ns: Option<u64>,
+    /// The time until which the backup and absent peers are awaited. `None` once that time has passed.
+    wait_until_ns: Option<u64>,
     /// The journal and its continuous backup, while the backup's disk is awaited.
     absent_backup: Option<(S, S)>,
     has_recorded_lost_writes: bool,
@@ -138,7 +138,7 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
         Ok(Self {
             absent_backup: absent.map(|archive| (files.journal.clone(), archive)),
             repair: StartupRepair::new(files, missing, is_sole_voter),
-            standbys_until_ns: Some(begun_ns.saturating_add(peer_wait_ns)),
+            wait_until_ns: Some(begun_ns.saturating_add(peer_wait_ns)),
             has_recorded_lost_writes: false,
             peers,
             cause: failure.fatal,
@@ -201,9 +201,9 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
                 return self.repair.stop_asking();
             }
         }
-        if self.standbys_until_ns.is_some_and(|until_ns| now_ns >= until_ns) {
+        if self.wait_until_ns.is_some_and(|until_ns| now_ns >= until_ns) {
             // The wait is over, so the next attempt begins at once, with the copies that are there.
-            self.standbys_until_ns = None;
+            self.wait_until_ns = None;
             self.absent_backup = None;
             self.retry_ns = 0;
         }
@@ -215,7 +215,7 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
         if now_ns < self.retry_ns || self.absent_backup.is_some() {
             return Ok(RepairProgress::Waiting);
         }
-        let may_wait = self.standbys_until_ns.is_some();
+        let may_wait = self.wait_until_ns.is_some();
         // This node has not acknowledged the batches of a torn write, so absent voters are awaited for them only until
         // `cluster.peer_wait` has passed.
         let is_expendable = !may_wait && self.repair.ambiguous_tail().is_some_and(|tail| tail.is_torn);
@@ -241,7 +241,7 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
             self.report_ns = now_ns + RETRY_NS[1];
             tracing::warn!("{WAITING}no intact copy of {why}");
             let is_undamaged = self.repair.ambiguous_tail().is_some_and(|tail| tail.cut.is_none() || tail.is_torn);
-            (self.report)(&if is_undamaged && self.standbys_until_ns.is_some() {
+            (self.report)(&if is_undamaged && self.wait_until_ns.is_some() {
                 format!(
                     "recovery: no copy with later records has been found yet ({why}). Start all nodes and standbys \
                      now: after `cluster.peer_wait`, this node continues without any records that only the absent \

@@ -4,7 +4,7 @@
 use crate::support::client::Client;
 use crate::support::disks::{
     HEADER, RECORDS, drop_writes, has_in, journal, last_batch, lose_power_and_damage, lose_power_and_streams,
-    newest_batches,
+    newest_batches, tear_before_last_batch,
 };
 use crate::support::harness::{Cluster, Node};
 use crate::support::leadership::switch_to;
@@ -169,6 +169,38 @@ fn a_sole_voter_waits_for_its_standbys_only_for_a_while() {
         cluster.nodes[STANDBY].start();
         let trading = if is_damaged { Trading::Suspended } else { Trading::Continues };
         assert_eq!(outcome(&mut cluster, &last), (trading, !is_damaged));
+    }
+}
+
+/// Regression: a standby truncated a torn write with the only copy of the last batch, as soon as the voter could not
+/// repair it. The other standby, which had the batches before that one, booted a moment later.
+#[test]
+fn a_standby_keeps_intact_batches_until_its_other_peers_have_booted() {
+    for does_other_boot in [true, false] {
+        let mut cluster = Cluster::of(&[1, 2, 3], |config| config.cluster.standbys = vec![2, 3]);
+        let mut clients = cluster.log_in(Default::default());
+        cluster.run_for(LONG);
+        cluster.nodes.iter_mut().for_each(|node| node.hanging_worker = Some("hard-state"));
+        let before = newest_batches(&cluster.nodes[0]).len();
+        (1..4).for_each(|number| cluster.trade(&mut clients, number));
+        cluster.await_convergence();
+        cluster.nodes.iter_mut().for_each(lose_power_and_streams);
+        cluster.nodes.iter_mut().for_each(|node| node.hanging_worker = None);
+        let [voter, torn, other] = &cluster.nodes[..] else { unreachable!() };
+        let last = last_batch(torn);
+        let count = newest_batches(voter).len() - before;
+        drop_writes(voter, count);
+        tear_before_last_batch(torn, count - 1);
+        drop_writes(other, 1);
+
+        cluster.nodes[..2].iter_mut().for_each(Node::start);
+        cluster.run_for(IN_TIME);
+        if does_other_boot {
+            cluster.nodes[2].start();
+        }
+        assert_eq!(outcome(&mut cluster, &last).1, does_other_boot);
+        assert!(cluster.nodes[1].running.is_some(), "the standby still waits");
+        assert_eq!(has_in(&cluster.nodes[1], ".cut", &last), !does_other_boot);
     }
 }
 

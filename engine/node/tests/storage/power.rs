@@ -1,7 +1,9 @@
 //! A power loss on honest disks needs no operator (decision 0143). `loss.rs` has the other half of the rule.
 
 use crate::support::client::Client;
-use crate::support::disks::{drop_writes, first_segment, journal, last_batch, lose_power_and_streams, newest_batches};
+use crate::support::disks::{
+    drop_writes, first_segment, journal, last_batch, lose_power_and_streams, newest_batches, tear_before_last_batch,
+};
 use crate::support::harness::{Cluster, Node};
 use crate::support::leadership::fail_over;
 use crate::support::loss::{LONG, Trading, outcome, trading, trading_after};
@@ -97,11 +99,8 @@ fn a_torn_write_that_begins_a_term_still_proves_a_commit() {
         cluster.nodes.iter_mut().for_each(lose_power_and_streams);
         let batches = newest_batches(&cluster.nodes[torn]);
         let count = batches.iter().take_while(|batch| batch.term == batches[0].term).count();
-        let [begin, end] = [batches[count - 1], batches[0]].map(|batch| (BLOCK_LENGTH + batch.position.0) as usize);
-        assert!(end - begin >= SECTOR && batches[0].commit_index >= batches[count - 1].index);
-        let mut bytes = first_segment(&cluster.nodes[torn]);
-        bytes[begin..end].fill(0);
-        journal(&cluster.nodes[torn]).put(&segment_name(0), &bytes);
+        assert!(batches[0].commit_index >= batches[count - 1].index);
+        tear_before_last_batch(&cluster.nodes[torn], count - 1);
         if has_leader_lost_them {
             drop_writes(&cluster.nodes[leader], count);
         }

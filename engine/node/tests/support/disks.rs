@@ -64,6 +64,16 @@ pub fn drop_writes(node: &Node, count: usize) {
     journal(node).put(&segment_name(0), &bytes);
 }
 
+/// Replaces the `count` batches before the node's last one by zeros, as a torn write can. They must cover a sector.
+pub fn tear_before_last_batch(node: &Node, count: usize) {
+    let batches = newest_batches(node);
+    let [begin, end] = [batches[count], batches[0]].map(|batch| (BLOCK_LENGTH + batch.position.0) as usize);
+    assert!(end - begin >= 512, "{count} batches have only {} bytes", end - begin);
+    let mut bytes = first_segment(node);
+    bytes[begin..end].fill(0);
+    journal(node).put(&segment_name(0), &bytes);
+}
+
 pub fn hard_state(cluster: &Cluster, at: usize) -> HardState {
     let journal = cluster.nodes[at].disk.open_directory(JOURNAL_DIRECTORY).unwrap();
     let meta = read_meta(&journal).unwrap();

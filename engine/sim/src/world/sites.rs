@@ -24,7 +24,8 @@ use std::time::Duration;
 
 /// The mean time between two steps of the operator.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A new node must catch up within this time, although clients trade and nodes fail.
+/// A new node must catch up within this time, although clients trade and nodes fail. See
+/// [`World::extend_join_deadline`] for the time that does not count.
 const JOINS_WITHIN_NS: u64 = 30_000_000_000;
 /// After this time without an event, each node has its peers' log positions.
 const STABLE_NS: u64 = 1_000_000_000;
@@ -294,7 +295,9 @@ impl World {
         if self.now_ns < self.sites.poll_ns {
             return Ok(());
         }
-        self.sites.poll_ns = self.now_ns + self.sites.random.around(POLL_INTERVAL);
+        let interval_ns = self.sites.random.around(POLL_INTERVAL);
+        self.sites.poll_ns = self.now_ns + interval_ns;
+        self.extend_join_deadline(interval_ns);
         let Ok(response) = self.sites.response() else {
             return Ok(());
         };
@@ -315,6 +318,22 @@ impl World {
             Step::Return { .. } => {}
         }
         Ok(())
+    }
+
+    /// Adds `interval_ns` to the deadline of a join if no node could catch up now: the new node is down, or another
+    /// node is down and none leads. A cluster that has all its nodes and no leader gets no more time. A node that
+    /// repairs its log counts as down only for as long as it may wait for its peers.
+    fn extend_join_deadline(&mut self, interval_ns: u64) {
+        let has_leader = self.leader().is_some();
+        let is_down = |machine: &Machine| {
+            let is_overdue = machine.is_repairing() && self.now_ns >= machine.since_ns + REPAIR_NS;
+            machine.role == Role::Node && machine.node.is_none() && !is_overdue
+        };
+        if let Step::Join { at, until_ns, .. } = &mut self.sites.step
+            && (is_down(&self.machines[*at]) || !has_leader && self.machines.iter().any(is_down))
+        {
+            *until_ns += interval_ns;
+        }
     }
 
     /// Loses the voters' site while one standby lags.
@@ -657,5 +676,61 @@ impl World {
                 self.machines[at].role = Role::Lost;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::scenario::Scenario;
+    use crate::trace::Trace;
+
+    /// Shorter than the real deadline, which would take long to simulate.
+    const DEADLINE_NS: u64 = 6_000_000_000;
+
+    /// A sole voter on host 0, whose first or second standby has just got its empty journal on host `at`.
+    fn joining(at: usize) -> World {
+        let scenario = Scenario::named("loss-sole").unwrap();
+        let mut world = World::new(1_799_409_943_673, scenario, &[], &Trace::default()).unwrap();
+        world.step_until(JOINS_WITHIN_NS, "the join has begun", |it| it.machines[at].role == Role::Node).unwrap();
+        let Step::Join { until_ns, .. } = &mut world.sites.step else {
+            panic!("host {at} does not join: {:?}", world.sites.step);
+        };
+        *until_ns = world.now_ns + DEADLINE_NS;
+        world
+    }
+
+    /// Regression: seven crashes kept a sole voter down for half of a join's deadline, and the standby was blamed
+    /// (seed 27:1799410064656 of `poison-sites`).
+    #[test]
+    fn a_join_may_wait_for_a_crashed_node() {
+        for crashed in [0, 1] {
+            let mut world = joining(1);
+            world.kill(crashed);
+            world.start_ns[crashed] = world.now_ns + DEADLINE_NS;
+            let has_joined = |world: &World| !matches!(world.sites.step, Step::Join { at: 1, .. });
+            world.step_until(3 * DEADLINE_NS, "the join is done", has_joined).unwrap();
+            assert!(world.now_ns > DEADLINE_NS);
+        }
+    }
+
+    #[test]
+    fn a_running_node_that_does_not_catch_up_is_a_violation() {
+        let mut world = joining(1);
+        world.network.partition(&[world.machines[0].host], &[world.machines[1].host]);
+        let violation = world.step_until(2 * DEADLINE_NS, "the check fails", |_| false).unwrap_err();
+        assert!(violation.what.ends_with("has not caught up in time"), "{violation}");
+    }
+
+    #[test]
+    fn a_repair_that_takes_too_long_is_a_violation() {
+        let mut world = joining(2);
+        world.network.partition(&[world.machines[0].host], &[world.machines[1].host]);
+        world.cut_power(0).unwrap();
+        world.machines[0].configure(|config| config.cluster.peer_wait_ms = 60_000).unwrap();
+        let until_ns = world.now_ns + REPAIR_NS + 2 * DEADLINE_NS;
+        let violation = world.step_until(until_ns, "the check fails", |_| false).unwrap_err();
+        assert!(world.machines[0].is_repairing());
+        assert!(violation.what.ends_with("has not caught up in time"), "{violation}");
     }
 }

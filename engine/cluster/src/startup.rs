@@ -192,6 +192,7 @@ pub fn prepare<S: Storage>(
         log: state,
         truncated_end: evidence.truncated_end,
         torn_commit: stored.torn_commit,
+        commit_bound: stored.commit_bound,
         // Repairs before this start may have used up some or all of the wait.
         voter_wait_ns: stored.awaits_voters.then_some(peer_wait_ns.saturating_sub(shared.waited_ns)),
         // The recovery of a restored node has asked no standby, because only its log names them.

@@ -7,8 +7,8 @@ pub use crate::recovery::VerifiedPosition;
 pub use leftover::{TakeError, own_log_buffer, take_log_buffer};
 
 use crate::directory::{
-    AcknowledgementPolicy, DirectoryError, Evidence, HARD_STATE_NAME, HardState, HardStateError, HardStateFile,
-    HardStateLoad, JournalDirectory, LOSS_TERM_NEXT, OWED_UNKNOWN, OpenOptions,
+    Acknowledged, AcknowledgementPolicy, DirectoryError, Evidence, HARD_STATE_NAME, HardState, HardStateError,
+    HardStateFile, HardStateLoad, JournalDirectory, JournalMeta, LOSS_TERM_NEXT, OWED_UNKNOWN, OpenOptions,
 };
 use crate::log_buffer::{DEFAULT_DIRECTORY, Owner, PreviousLogBuffer};
 use crate::reader::{JournalReader, ReadOptions};
@@ -317,7 +317,11 @@ fn recover_and_apply<S: Storage>(
         boot_id: host.boot_id,
         log_buffer,
     };
-    let mut recovery = recover_with_progress(storage, meta, &recovery_options, verified)?;
+    let recovery = recover_with_progress(storage, meta, &recovery_options, verified);
+    if let (Err(RecoveryError::Damaged(damage)), Some(load)) = (&recovery, &load) {
+        store_commit_bound(storage, meta, load, damage.commit_bound)?;
+    }
+    let mut recovery = recovery?;
     if let Some(load) = &load {
         leftover::refuse_unsaved(&owner, load, host, &recovery.tail)?;
         let copied = leftover::check_original(load, host, &recovery.tail)?;
@@ -349,6 +353,21 @@ fn recover_and_apply<S: Storage>(
     Ok((recovery, applied, used))
 }
 
+/// Stores what the intact batches after damage prove, because the repair may overwrite them with a later leader's
+/// batches. Nothing is stored if that would hide from the next recovery that the directory is a copy, or that a slot
+/// was damaged.
+fn store_commit_bound<S: Storage>(
+    storage: &S,
+    meta: &JournalMeta,
+    load: &HardStateLoad,
+    commit_bound: Acknowledged,
+) -> Result<(), HardStateError> {
+    if commit_bound == load.state.commit_bound || load.is_copy || load.slot_damaged.is_some() {
+        return Ok(());
+    }
+    HardStateFile::update(storage, meta, |state| HardState { commit_bound, ..state })
+}
+
 /// Returns the hard state that records what `recovery` shows about possible data loss, and the end of the log if other
 /// copies must first be asked to continue it. `is_copy`: the directory was copied here. Nothing is written.
 fn assess_loss<S: Storage>(
@@ -370,6 +389,7 @@ fn assess_loss<S: Storage>(
         has_truncated_tail: recovery.has_truncated_tail,
         truncated_end: recovery.truncated_end,
         torn_commit: recovery.torn_commit,
+        commit_bound: recovery.commit_bound,
         awaits_voters: options.commit_mode == CommitMode::Cluster
             && (recovery.hard_state.awaits_voters || !recovery.is_end_proven),
         ..recovery.hard_state

@@ -241,8 +241,9 @@ impl<D: Driver> Replica<D> {
         self.peers.send_control(self.driver.connections(), |_| Some(ControlMessage::LossEvidence(evidence)));
     }
 
-    /// Updates the inputs of the decision, in each health check: reports a batch that only the backup has, clears this
-    /// node's evidence once it has caught up, and keeps it from campaigning while a standby could reduce a loss.
+    /// Updates the inputs of the decision, in each health check: reports a commit that only the backup or a truncated
+    /// batch has shown, clears this node's evidence once it has caught up, and keeps it from campaigning while a
+    /// standby could reduce a loss.
     pub(super) fn update_loss_evidence(&mut self, now_ns: u64) {
         if let Some(lost) = self.host.status.repairs.lost_batch() {
             // Raft ignores a commit of a term below the loss term, as covered. This loss is covered if the log has
@@ -250,6 +251,8 @@ impl<D: Driver> Replica<D> {
             // fork. The lost batch's own term may be higher, and would let the same loss start a second timeline.
             self.log.raft.handle_known_commit(lost.common_term, LogIndex(lost.index));
         }
+
+        self.log.raft.check_commit_bound();
 
         let has_caught_up = self.log.raft.restriction().is_none();
         if has_caught_up && self.loss.truncated_end != 0 {

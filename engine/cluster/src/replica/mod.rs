@@ -94,6 +94,7 @@ fn restore_raft(parts: &ReplicaParts, seed: u64, now: Now) -> RaftNode {
     for batch in of_peers.chain([stored.acknowledged, parts.torn_commit]) {
         raft.handle_known_commit(Term(batch.term), LogIndex(batch.index));
     }
+    raft.set_commit_bound(Term(parts.commit_bound.term), LogIndex(parts.commit_bound.index));
     if let Some(wait_ns) = parts.voter_wait_ns {
         raft.await_voters(now.monotonic_ns.saturating_add(wait_ns));
     }

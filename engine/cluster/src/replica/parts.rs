@@ -47,6 +47,8 @@ pub struct ReplicaParts {
     pub(crate) truncated_end: u64,
     /// See [`lockstep_journal::directory::HardState::torn_commit`].
     pub(crate) torn_commit: Acknowledged,
+    /// See [`lockstep_journal::directory::HardState::commit_bound`].
+    pub(crate) commit_bound: Acknowledged,
     /// How long to wait for all voters, if the host has lost power.
     pub(crate) voter_wait_ns: Option<u64>,
     /// How long to wait for the standbys before a loss is accepted; 0 if recovery has waited for them.

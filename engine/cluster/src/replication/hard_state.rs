@@ -109,12 +109,13 @@ impl<S: Storage> HardStateWriter<S> {
             Some(Restriction::DataLoss) => directory::OWED_UNKNOWN,
         };
         // Once this node has acknowledged past `torn_commit`, the log has that batch or a loss term covers it.
-        // A promotion also makes `torn_commit` obsolete, because it ends the timeline.
-        let is_settled =
-            state.acknowledged >= before.torn_commit || state.membership.timeline_id != before.membership.timeline_id;
+        // A promotion makes it and `commit_bound` obsolete, because it ends the timeline.
+        let is_promoted = state.membership.timeline_id != before.membership.timeline_id;
+        let is_settled = state.acknowledged >= before.torn_commit || is_promoted;
         self.file.store(&directory::HardState {
             acknowledged: state.acknowledged,
             torn_commit: if is_settled { Acknowledged::default() } else { before.torn_commit },
+            commit_bound: if is_promoted { Acknowledged::default() } else { before.commit_bound },
             term: state.hard_state.term.0,
             vote: state.hard_state.vote.map_or(0, |node| node.0),
             owed_index,

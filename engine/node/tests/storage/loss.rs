@@ -21,6 +21,7 @@ use lockstep_journal::{LogPosition, LogTail};
 use lockstep_runtime::fatal::ExitCode;
 use std::assert_matches;
 use std::cmp::Ordering;
+use std::ops::Range;
 use std::time::Duration;
 
 /// Shorter than the default of `cluster.peer_wait`.
@@ -347,6 +348,76 @@ fn a_late_node_suspends_trading_only_with_proof_and_keeps_its_batches() {
 }
 
 const LOST_ORDERS: u32 = 3;
+/// Regression: only a batch behind a torn write showed that the standby's last intact batch was committed. Recovery
+/// truncated that proof, so the voter's new log replaced an acknowledged order, and trading continued.
+#[test]
+fn a_late_standby_keeps_the_proof_of_the_batches_that_it_truncates() {
+    for (is_lost, trading) in [(true, Trading::Suspended), (false, Trading::Continues)] {
+        let mut cluster = Cluster::of(&[1, 2], |config| config.cluster.standbys = vec![2]);
+        let [mut buyer, _seller] = cluster.log_in(Default::default());
+        cluster.run_for(LONG);
+        cluster.nodes.iter_mut().for_each(|node| node.hanging_worker = Some("hard-state"));
+        let mut enter = |cluster: &mut Cluster, numbers: Range<u32>| {
+            numbers.for_each(|number| buyer.order(number, b'B'));
+            buyer.poll();
+            cluster.run_for(Duration::from_millis(20));
+        };
+        enter(&mut cluster, 1..2);
+        let acknowledged = last_batch(&cluster.nodes[0]);
+        // The next two batches reach only the standby's disk, so neither is committed.
+        cluster.nodes[0].hanging = Some(AgentName::Journal);
+        enter(&mut cluster, 2..12);
+        enter(&mut cluster, 12..13);
+        for node in &mut cluster.nodes {
+            lose_power_and_streams(node);
+            (node.hanging, node.hanging_worker) = (None, None);
+        }
+        let batches = newest_batches(&cluster.nodes[1]);
+        assert_eq!(batches[0].commit_index, batches[2].index);
+        assert_eq!(batches[2], newest_batches(&cluster.nodes[0])[0]);
+        tear_before_last_batch(&cluster.nodes[1], 1);
+        if is_lost {
+            drop_writes(&cluster.nodes[0], 1);
+        }
+
+        cluster.nodes[0].start();
+        assert_eq!(outcome(&mut cluster, &acknowledged), (Trading::Continues, !is_lost));
+        cluster.nodes[1].start();
+        assert_eq!(outcome(&mut cluster, &acknowledged), (trading, !is_lost));
+    }
+}
+
+/// Regression: the repair of a damaged batch overwrote the later one that showed its commit, with the batches that the
+/// voter had written in their place.
+#[test]
+fn a_late_standby_keeps_the_proof_of_the_batches_that_it_overwrites() {
+    for (is_lost, trading) in [(true, Trading::Suspended), (false, Trading::Continues)] {
+        let mut cluster = Cluster::of(&[1, 2], |config| config.cluster.standbys = vec![2]);
+        let [mut buyer, _seller] = cluster.log_in(Default::default());
+        cluster.run_for(LONG);
+        cluster.nodes.iter_mut().for_each(|node| node.hanging_worker = Some("hard-state"));
+        let [acknowledged, _] = [1, 2].map(|number| {
+            buyer.order(number, b'B');
+            buyer.poll();
+            cluster.run_for(Duration::from_millis(20));
+            last_batch(&cluster.nodes[0])
+        });
+        for node in &mut cluster.nodes {
+            lose_power_and_streams(node);
+            node.hanging_worker = None;
+        }
+        lose_power_and_damage(&mut cluster.nodes[1], 1, RECORDS);
+        if is_lost {
+            drop_writes(&cluster.nodes[0], 2);
+        }
+
+        cluster.nodes[0].start();
+        assert_eq!(outcome(&mut cluster, &acknowledged), (Trading::Continues, !is_lost));
+        cluster.nodes[1].start();
+        assert_eq!(outcome(&mut cluster, &acknowledged), (trading, !is_lost));
+    }
+}
+
 /// The log that continues becomes shorter than the lost one, as long, and longer.
 const LATER_ORDERS: [u32; 3] = [0, LOST_ORDERS, LOST_ORDERS + 1];
 

@@ -36,6 +36,8 @@ const ROLLED_BACK_TERMS_MAX: u64 = 1_000;
 pub(super) struct Doubts {
     /// Commit positions of other nodes that this node's committed log has not confirmed: the highest one of each term.
     commits: Vec<(Term, LogIndex)>,
+    /// See [`RaftNode::set_commit_bound`].
+    commit_bound: (Term, LogIndex),
     /// The loss of batches of earlier terms is accepted.
     loss_term: Term,
     /// See [`RaftNode::await_voters`]. The deadline stays set after it has passed, until the node has a leader or has
@@ -139,6 +141,22 @@ impl RaftNode {
             *known = index.max(*known);
         } else if index.0 != 0 && term >= self.doubts.loss_term && commits.len() < COMMITS_MAX {
             commits.push((term, index));
+        }
+    }
+
+    /// Reports that batch `index` was committed in `term` or an earlier one. The batch's own term is unknown, so this
+    /// restricts no vote.
+    pub fn set_commit_bound(&mut self, term: Term, index: LogIndex) {
+        self.doubts.commit_bound = (term, index);
+    }
+
+    /// Compares the committed log with [`Self::set_commit_bound`]. Terms never decrease along a log, so a later term up
+    /// to that index proves a loss, which [`Self::poll_conflicting_commit`] then returns.
+    pub fn check_commit_bound(&mut self) {
+        let (term, index) = self.doubts.commit_bound;
+        let own_term = self.log().term(index.0.min(self.raft.raft_log.committed));
+        if own_term.is_some_and(|own| own > term.0) {
+            self.handle_known_commit(term, index);
         }
     }
 

@@ -69,6 +69,10 @@ pub struct HardState {
     /// A batch that the cluster has committed without this replica, according to the intact batches of a torn write.
     /// It is cleared when [`Self::acknowledged`] has passed it.
     pub torn_commit: Acknowledged,
+    /// Batch `index` was committed in `term` or an earlier one, according to an intact batch after invalid bytes. A
+    /// truncation or a repair may destroy that batch. A committed log that has a later term up to `index` has lost a
+    /// batch. Only a promotion clears it.
+    pub commit_bound: Acknowledged,
     /// The other copies were asked for the end of the log, or an operator has chosen that end. The next start does not
     /// ask them.
     pub has_asked_copies: bool,
@@ -366,7 +370,8 @@ struct RawSlot {
     own_acknowledged: RawAcknowledged,
     torn: [U64; 2],
     torn_commit: RawAcknowledged,
-    _reserved: [u8; 1_904],
+    commit_bound: RawAcknowledged,
+    _reserved: [u8; 1_888],
     acknowledged: [RawAcknowledged; MEMBERS_MAX],
     history: RawHistory,
     starts: [RawStart; MEMBERS_MAX],
@@ -411,6 +416,7 @@ fn encode(
         own_acknowledged: state.acknowledged.into(),
         torn: state.torn.map(U64::new),
         torn_commit: state.torn_commit.into(),
+        commit_bound: state.commit_bound.into(),
         acknowledged,
         history,
         starts,
@@ -452,6 +458,7 @@ fn decode(bytes: &[u8], meta: &JournalMeta) -> Result<Slot, HeaderBlockError> {
         acknowledged: (&raw.own_acknowledged).into(),
         torn: raw.torn.map(U64::get),
         torn_commit: (&raw.torn_commit).into(),
+        commit_bound: (&raw.commit_bound).into(),
         has_asked_copies: raw.has_asked_copies != 0,
         awaits_voters: raw.awaits_voters != 0,
         loss_term: raw.loss_term.get(),

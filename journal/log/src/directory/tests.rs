@@ -185,6 +185,7 @@ fn hard_state_survives_every_damaged_byte_of_one_slot() {
         acknowledged: Acknowledged { term, index: term * 50 },
         torn: [term * 128, term * 192],
         torn_commit: Acknowledged { term: term + 1, index: term * 60 },
+        commit_bound: Acknowledged { term: term + 2, index: term * 70 },
         has_asked_copies: term % 2 == 1,
         awaits_voters: term % 3 == 1,
         loss_term: term * 40,

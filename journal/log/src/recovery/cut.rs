@@ -109,7 +109,11 @@ pub fn cut_at<S: Storage>(
     let has_standby = stored.membership.learners[0] != 0;
     // An interrupted cut of intact batches has stored its choice, and may have zeroed the first of them.
     let has_asked_copies = stored.has_asked_copies || is_next_intact || !has_standby;
-    let state = HardState { has_asked_copies, ..stored.with_lost_writes() };
+    // A log without peers, such as a restored one, starts a new timeline anyway. Its next terms can be lower than those
+    // of the truncated batches, so their commit index would report the same loss again later.
+    let commit_bound =
+        if stored.is_only_copy() { stored.commit_bound } else { stored.commit_bound.max(remains.commit_bound) };
+    let state = HardState { has_asked_copies, commit_bound, ..stored.with_lost_writes() };
     let commit_index = state.commit_index.min(tail.index);
     let mut name = None;
     if let Some((begin, end)) = remains.range {

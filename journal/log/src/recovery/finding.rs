@@ -322,6 +322,8 @@ pub struct Damage {
     pub reason: EndReason,
     /// The evidence that the batch was complete.
     pub witness: Witness,
+    /// See [`HardState::commit_bound`]. It includes the intact batches after the damage.
+    pub commit_bound: crate::directory::Acknowledged,
     /// Whether other nodes replicate this log.
     pub has_peers: bool,
     /// Whether a snapshot covers the batch, so that the log cannot be truncated there.
@@ -395,7 +397,7 @@ impl Damage {
     }
 }
 
-/// The reason why recovery failed. Nothing has been changed.
+/// The reason why recovery failed. The log is unchanged.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum RecoveryError {
     /// A batch that was once complete is missing or damaged (R7).

@@ -99,6 +99,8 @@ pub struct Recovery {
     pub is_torn: bool,
     /// See [`HardState::torn_commit`]. It includes what this recovery truncates.
     pub torn_commit: Acknowledged,
+    /// See [`HardState::commit_bound`]. In a cluster, it includes what this recovery truncates.
+    pub commit_bound: Acknowledged,
     /// Whether the log buffer or a clean stop proves where the log ended, or no node has run on it. False after a power
     /// loss.
     pub is_end_proven: bool,
@@ -191,6 +193,10 @@ pub(crate) fn recover_with_progress<S: Storage>(
     recovery.is_torn =
         !recovery.is_end_proven && torn::is_torn_write(&mut source, &recovery.tail, &remains, &hard_state)?;
     recovery.torn_commit = hard_state.torn_commit;
+    recovery.commit_bound = match options.commit_mode {
+        CommitMode::SingleNode => hard_state.commit_bound,
+        CommitMode::Cluster => hard_state.commit_bound.max(remains.commit_bound),
+    };
     let witness = witness(&mut recovery, ring.as_ref(), &remains, options);
     let damage = witness.map(|witness| {
         let (segment, offset) = locate(stop.position, meta);
@@ -203,6 +209,7 @@ pub(crate) fn recover_with_progress<S: Storage>(
             sequence: recovery.tail.next_sequence,
             reason: stop.reason,
             witness,
+            commit_bound: recovery.commit_bound,
             has_peers: !hard_state.is_only_copy(),
             is_end_known: ring.is_some() || hard_state.stopped_index != 0,
             tail_segment: recovery.tail.position.segment(meta.segment_data_length),

@@ -39,6 +39,9 @@ pub(super) struct Remains {
     pub(super) witness: Option<Witness>,
     /// The term of that batch.
     witness_term: u64,
+    /// The highest commit index of any valid batch, with that batch's term. See
+    /// [`crate::directory::HardState::commit_bound`].
+    pub(super) commit_bound: Acknowledged,
     /// A later segment begins with a valid batch, and batches are missing before it.
     pub(super) has_later_segment: bool,
     /// A valid batch would continue the log if the missing ones before it were restored.
@@ -184,6 +187,9 @@ impl Remains {
                 self.note_term(view.header.term, index);
                 self.last_index = self.last_index.max(index);
                 self.has_later_batch |= index > tail.index + 1 && view.header.term >= tail.term;
+                if commit_index > self.commit_bound.index {
+                    self.commit_bound = Acknowledged { term: view.header.term, index: commit_index };
+                }
                 if commit_index > *proven_index {
                     *proven_index = commit_index;
                     self.witness_term = view.header.term;

@@ -194,6 +194,7 @@ impl<'a, S: Storage> Walk<'a, S> {
             truncated_end: 0,
             is_torn: false,
             torn_commit: Acknowledged::default(),
+            commit_bound: Acknowledged::default(),
             is_end_proven: false,
             has_later_batch: false,
             presumed_commit: None,

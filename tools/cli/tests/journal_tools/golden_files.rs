@@ -172,6 +172,8 @@ fn later_fields_of_the_hard_state_have_their_documented_bytes() {
         (1216, &BYTES, HardState { acknowledged: batch, ..hard_state() }),
         (1232, &BYTES, HardState { torn: [FIRST, SECOND], ..hard_state() }),
         (1248, &BYTES, HardState { torn_commit: batch, ..hard_state() }),
+        // From release 0.5.0.
+        (1264, &BYTES, HardState { commit_bound: batch, ..hard_state() }),
     ] {
         let mut golden = fs::read(written().join(HARD_STATE_NAME)).unwrap();
         for slot in golden.chunks_mut(4096) {

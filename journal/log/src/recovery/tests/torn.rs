@@ -138,6 +138,39 @@ fn r34_a_replica_keeps_the_commit_that_its_torn_write_shows() {
     assert_eq!((recovery.tail.index, recovery.torn_commit), (3, Acknowledged { term: 1, index: 5 }));
 }
 
+/// Regression: a commit index counted only if it was beyond the intact log. A leader that had lost such a batch could
+/// then replace it unnoticed.
+#[test]
+fn a_replica_keeps_the_commit_index_of_the_batches_after_invalid_bytes() {
+    // Batch 4 is invalid. With a lag of 7, no batch has a commit index.
+    for (lag, term, index) in [(2, 1, 5), (4, 1, 3), (5, 1, 2), (7, 0, 0)] {
+        for byte in [0, 0xA5] {
+            let crashed = Crashed::new(7, 0, lag, false);
+            release_log_buffer(&crashed);
+            let sector = (crashed.position(4).0 + 1_000) / SECTOR * SECTOR;
+            fill(&crashed, sector..sector + SECTOR, byte);
+            let commit_bound = match recover_replica(&crashed) {
+                Err(RecoveryError::Damaged(damage)) => damage.commit_bound,
+                recovery => recovery.unwrap().commit_bound,
+            };
+            assert_eq!(commit_bound, Acknowledged { term, index }, "lag {lag}, byte {byte}");
+        }
+    }
+}
+
+#[test]
+fn an_operators_cut_keeps_that_commit_index_only_in_a_cluster() {
+    for (is_replica, expected) in [(true, Acknowledged { term: 1, index: 5 }), (false, Acknowledged::default())] {
+        let crashed = Crashed::new(7, 0, 2, false);
+        release_log_buffer(&crashed);
+        if is_replica {
+            recover_replica(&crashed).unwrap();
+        }
+        cut_at(&crashed.storage, &crashed.meta, &LogTail::EMPTY, crashed.position(4), 0).unwrap();
+        assert_eq!(HardStateFile::open(&crashed.storage, &crashed.meta).unwrap().state().commit_bound, expected);
+    }
+}
+
 /// A peer's batches of another term have replaced the beginning of the torn write, with its sector of zeros.
 #[test]
 fn r34_the_rest_of_a_known_torn_write_is_no_evidence() {

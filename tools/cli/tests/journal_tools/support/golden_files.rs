@@ -205,6 +205,7 @@ pub fn hard_state() -> HardState {
         acknowledged: Acknowledged::default(),
         torn: [0; 2],
         torn_commit: Acknowledged::default(),
+        commit_bound: Acknowledged::default(),
         has_asked_copies: false,
         awaits_voters: false,
         loss_term: 17,

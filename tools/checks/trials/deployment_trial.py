@@ -225,14 +225,24 @@ def fill_the_caches(trial):
     bot, hostile, fix = (trial.clients[user] for user in (KEY, HOSTILE_USER, FIX_USER))
     checkpoint = trial.directory / f"fix.state.d/{FIX_USER}.state"
     written_ns = checkpoint.stat().st_mtime_ns
+    probed_rolls = trial.calendar.rolls
+
+    def keep_up():
+        """The burst can take more days than `streams.keep_days`, after which the rules' client could not resume its stream."""
+        nonlocal probed_rolls
+        trial.raise_failures()
+        if trial.calendar.rolls > probed_rolls:
+            probed_rolls = trial.calendar.rolls
+            trial.rules.catch_up()
+
     fix.PAUSE_SECONDS, fix.in_flight_max = 0, BURST_IN_FLIGHT_MAX
     with bot.bidding():
         for _ in range(HISTORY_FILLS // FLOOD_ORDERS):
             hostile.sell_dust()
+            keep_up()
     bot.audit(trial)
     check(len(bot.executions) >= HISTORY_FILLS, f"{KEY} has only {len(bot.executions)} fills")
-    wait_until("the translator's checkpoint", lambda: checkpoint.stat().st_mtime_ns > written_ns or trial.raise_failures(),
-               CHECKPOINT_SECONDS_MAX, 1)
+    wait_until("the translator's checkpoint", lambda: checkpoint.stat().st_mtime_ns > written_ns or keep_up(), CHECKPOINT_SECONDS_MAX, 1)
     del fix.PAUSE_SECONDS, fix.in_flight_max
 
 

@@ -94,8 +94,11 @@ class Rules:
         for lots, ticks, expected in orders:
             code = self.client.buy(lots, ticks)
             check(code == expected, f"an order of {lots} lots at {ticks} ticks has the reject code {code}, not {expected}")
-        # The login receives the order's fills. The client must not stay, because it sends no heartbeats.
         self.client.leave()
+        self.catch_up()
+        self.ticket += self.step + len(self.client.executions) - fills
+
+    def catch_up(self):
+        """Receives the client's new messages, such as fills. The client must not stay, because it sends no heartbeats."""
         self.client.log_in()
         self.client.leave()
-        self.ticket += self.step + len(self.client.executions) - fills

@@ -347,12 +347,21 @@ fn a_late_node_suspends_trading_only_with_proof_and_keeps_its_batches() {
     }
 }
 
-const LOST_ORDERS: u32 = 3;
+/// Starts the sole voter, which trades because it knows of no loss, and then its standby.
+#[track_caller]
+fn assert_that_late_standby_suspends_only_after_a_loss(mut cluster: Cluster, acknowledged: &[u8], is_lost: bool) {
+    cluster.nodes[0].start();
+    assert_eq!(outcome(&mut cluster, acknowledged), (Trading::Continues, !is_lost));
+    cluster.nodes[1].start();
+    let trading = if is_lost { Trading::Suspended } else { Trading::Continues };
+    assert_eq!(outcome(&mut cluster, acknowledged), (trading, !is_lost));
+}
+
 /// Regression: only a batch behind a torn write showed that the standby's last intact batch was committed. Recovery
 /// truncated that proof, so the voter's new log replaced an acknowledged order, and trading continued.
 #[test]
 fn a_late_standby_keeps_the_proof_of_the_batches_that_it_truncates() {
-    for (is_lost, trading) in [(true, Trading::Suspended), (false, Trading::Continues)] {
+    for is_lost in [true, false] {
         let mut cluster = Cluster::of(&[1, 2], |config| config.cluster.standbys = vec![2]);
         let [mut buyer, _seller] = cluster.log_in(Default::default());
         cluster.run_for(LONG);
@@ -379,11 +388,7 @@ fn a_late_standby_keeps_the_proof_of_the_batches_that_it_truncates() {
         if is_lost {
             drop_writes(&cluster.nodes[0], 1);
         }
-
-        cluster.nodes[0].start();
-        assert_eq!(outcome(&mut cluster, &acknowledged), (Trading::Continues, !is_lost));
-        cluster.nodes[1].start();
-        assert_eq!(outcome(&mut cluster, &acknowledged), (trading, !is_lost));
+        assert_that_late_standby_suspends_only_after_a_loss(cluster, &acknowledged, is_lost);
     }
 }
 
@@ -391,7 +396,7 @@ fn a_late_standby_keeps_the_proof_of_the_batches_that_it_truncates() {
 /// voter had written in their place.
 #[test]
 fn a_late_standby_keeps_the_proof_of_the_batches_that_it_overwrites() {
-    for (is_lost, trading) in [(true, Trading::Suspended), (false, Trading::Continues)] {
+    for is_lost in [true, false] {
         let mut cluster = Cluster::of(&[1, 2], |config| config.cluster.standbys = vec![2]);
         let [mut buyer, _seller] = cluster.log_in(Default::default());
         cluster.run_for(LONG);
@@ -410,14 +415,11 @@ fn a_late_standby_keeps_the_proof_of_the_batches_that_it_overwrites() {
         if is_lost {
             drop_writes(&cluster.nodes[0], 2);
         }
-
-        cluster.nodes[0].start();
-        assert_eq!(outcome(&mut cluster, &acknowledged), (Trading::Continues, !is_lost));
-        cluster.nodes[1].start();
-        assert_eq!(outcome(&mut cluster, &acknowledged), (trading, !is_lost));
+        assert_that_late_standby_suspends_only_after_a_loss(cluster, &acknowledged, is_lost);
     }
 }
 
+const LOST_ORDERS: u32 = 3;
 /// The log that continues becomes shorter than the lost one, as long, and longer.
 const LATER_ORDERS: [u32; 3] = [0, LOST_ORDERS, LOST_ORDERS + 1];
 

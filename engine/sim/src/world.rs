@@ -599,7 +599,11 @@ impl World {
         let index = self.auditor.index();
         self.lost_after.take_if(|after| index > *after);
         self.check_suspension()?;
-        self.meanings.check(&mut self.auditor)?;
+        // Clients may read the tail of a promoted node before the auditor does, if that node fails at once. Only the
+        // first batch after the promotion shows which messages belong to the tail.
+        if self.auditor.tail().term >= self.sites.first_term {
+            self.meanings.check(&mut self.auditor)?;
+        }
         self.check_before()?;
         self.audit_gateways()?;
         self.auditor.compare_received()

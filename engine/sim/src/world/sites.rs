@@ -80,6 +80,8 @@ pub(crate) struct Sites {
     pub history: u32,
     /// The timeline of the current history, as the nodes store it.
     timeline_id: u64,
+    /// The term of the promoted node when the current history began.
+    pub first_term: u64,
     /// The auditor of the previous history, and whether it has read that log to its end.
     before: Option<(Auditor, bool)>,
     /// The auditors of the histories before that. A stalled reader receives their messages late.
@@ -103,6 +105,7 @@ impl Sites {
             candidates: Vec::new(),
             history: 0,
             timeline_id: 0,
+            first_term: 0,
             before: None,
             older: Vec::new(),
         }
@@ -540,6 +543,7 @@ impl World {
             return Ok(());
         }
         self.sites.timeline_id = timeline_id;
+        self.sites.first_term = self.machines[at].hard_state().term;
         self.trace
             .note(format_args!("host {at} is promoted; the old cluster had committed batch {}", self.auditor.index()));
         self.collect_logged_facts();

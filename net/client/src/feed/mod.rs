@@ -11,7 +11,8 @@
 //! ```
 //! **Invariant:** within a session, message numbers only increase, and they skip only at a
 //! [`FeedEvent::Reset`] or a [`FeedEvent::Lost`]. A session that was left is entered again only from
-//! a session of an abandoned timeline that sorts before it.
+//! another timeline, and its numbers may then repeat. That needs a current session that sorts before the one that was
+//! left, or that no node has served for 30 s.
 //!
 //! ```no_run
 //! use lockstep_client::feed::{Book, Subscriber, Subscription};

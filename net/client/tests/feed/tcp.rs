@@ -223,6 +223,9 @@ fn node_with_an_older_session_is_not_followed() {
     world.nodes[0].is_live = false;
     world.run(6000);
     assert_eq!(world.seen(), [Stale]);
+    // On one timeline the names show which session is older, so no wait changes that.
+    world.run(40_000);
+    assert_eq!(world.seen(), []);
     assert!(world.nodes[1].logins.iter().any(|it| it.0 == "GLIMPS"));
     world.nodes[1].lagging = None;
     world.run(1100);
@@ -245,6 +248,43 @@ fn subscriber_returns_from_an_abandoned_timeline_once() {
         world.nodes[1 - live].is_live = false;
         world.run(10_000);
         assert_eq!(world.application.session, expected);
+    }
+}
+
+/// Regression: both sites had begun a new day, so their names did not show which one was lost. The subscriber failed
+/// over to the lost site, and refused the promoted one until the next day.
+#[test]
+fn subscriber_returns_to_another_timeline_when_no_node_has_its_session() {
+    let [earlier, promoted, abandoned] = [*b"BZX0207JBK", *b"BZY0007JBK", *b"BZY00MHQHU"];
+    for has_ended in [false, true] {
+        let mut world = World::new(1, drop_copy("secret"));
+        world.sessions.extend([abandoned, earlier].map(Session::new));
+        world.nodes[0].first_session = 2;
+        world.nodes[1].lagging = Some(vec![Session { has_ended, ..Session::new(abandoned) }]);
+        world.run(100);
+        world.sessions.push(Session::new(promoted));
+        world.run(100);
+        assert_eq!(world.seen(), [Reset(earlier, 1), InSync, End(1), Reset(promoted, 1), InSync]);
+        let session_after = |world: &mut World, is_live: [bool; 2], duration_ms| {
+            [world.nodes[0].is_live, world.nodes[1].is_live] = is_live;
+            world.run(duration_ms);
+            world.application.session
+        };
+        assert_eq!(session_after(&mut world, [false, true], 10_000), abandoned);
+        assert_eq!(session_after(&mut world, [true, false], 25_000), abandoned);
+
+        // It never goes back on one timeline.
+        world.nodes[0].lagging = Some(world.sessions[..3].to_vec());
+        assert_eq!(session_after(&mut world, [true, false], 10_000), abandoned);
+        world.nodes[0].lagging = None;
+        assert_eq!(session_after(&mut world, [true, false], 5_000), promoted);
+
+        // After a long outage, neither a short one nor the end of the session makes it leave again.
+        assert_eq!(session_after(&mut world, [false, false], 40_000), promoted);
+        assert_eq!(session_after(&mut world, [true, false], 2_000), promoted);
+        assert_eq!(session_after(&mut world, [false, true], 10_000), promoted);
+        world.session().has_ended = true;
+        assert_eq!(session_after(&mut world, [true, true], 60_000), promoted);
     }
 }
 

@@ -24,6 +24,8 @@ use tcp::Gone;
 const TICK_NS: u64 = 100_000_000;
 /// How many earlier sessions are remembered by name.
 const PAST_SESSIONS_MAX: usize = 64;
+/// When no node has served the session for this time, its site may be lost. An ordinary failover is much shorter.
+const RETURN_NS: u64 = 30_000_000_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Phase {
@@ -56,6 +58,8 @@ pub struct FeedHandler {
     fresh_ns: u64,
     /// Whether it has advanced or was confirmed since the last `Reset` or `Stale`.
     is_confirmed: bool,
+    /// Whether no node has served the session for [`RETURN_NS`].
+    is_unserved: bool,
     /// The next connection of `main` asks for the current session and number.
     wants_probe: bool,
     /// TCP only: whether it has returned to the end of this session, to learn the name of the next.
@@ -99,6 +103,7 @@ impl FeedHandler {
             known_number: 0,
             fresh_ns: now_ns,
             is_confirmed: false,
+            is_unserved: false,
             wants_probe: !subscription.is_multicast(),
             has_reread_end: false,
             gone: None,
@@ -265,11 +270,18 @@ impl FeedHandler {
             (Some(it), Some(_)) if it.timeline == 0 => true,
             // Across timelines the order is only a hint, because a recovery can lose whole sessions. So the handler may
             // have left the newer session for a lost site that was still running, and must be able to return.
+            (Some(it), Some(ours)) if ours.timeline != 0 && self.is_unserved => self.has_left_later(it),
             (Some(it), Some(ours)) if ours.timeline != 0 => {
                 it.order() <= ours.order() && (was_left || self.status == Status::InSync)
             }
             _ => was_left,
         }
+    }
+
+    /// Whether the handler has left a later session of the same timeline.
+    fn has_left_later(&self, session: SessionName) -> bool {
+        let mut left = self.past_sessions.iter().filter_map(|name| SessionName::parse(name));
+        left.any(|it| it.timeline == session.timeline && it.order() > session.order())
     }
 
     /// Replaces the application's state, and continues after the snapshot.
@@ -334,6 +346,9 @@ impl FeedHandler {
         // Retransmissions advance the stream, but may do so more slowly than the venue.
         let current_ns = self.fresh_ns.min(self.reorder.held_since_ns().unwrap_or(u64::MAX));
         let is_silent = now_ns - current_ns >= self.subscription.limits.stale_ns;
+        // Soon after the end of a session, the nodes multicast nothing, and a multicast subscriber does not ask them.
+        let expects_silence = self.status == Status::Ended && self.subscription.is_multicast();
+        self.is_unserved = now_ns - self.fresh_ns >= RETURN_NS && !expects_silence;
         let is_following = self.phase == Phase::Following;
         let is_current = is_following
             && self.is_confirmed

@@ -171,6 +171,10 @@ impl FeedHandler {
                 self.main.close();
             }
             Phase::Locating if is_same => self.enter(Phase::Following),
+            Phase::Ended if is_same => {
+                self.fresh_ns = now_ns;
+                self.main.rotate(now_ns);
+            }
             _ if is_same => self.main.rotate(now_ns),
             // Whole sessions may lie between. The end of this one, read again, names the next.
             Phase::Ended if !is_multicast && !self.has_reread_end => {

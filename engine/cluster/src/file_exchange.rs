@@ -183,9 +183,9 @@ impl<S: Storage, D: Driver> FileExchange<S, D> {
         work
     }
 
-    /// Whether this node may accept the end of its log, because the peers `asked` have no more. `may_wait`: absent
-    /// peers still have time to connect.
-    pub fn has_asked_enough(&self, asked: &[u64], has_later_batch: bool, may_wait: bool) -> bool {
+    /// Whether this node may accept the end of its log, because the peers `asked` have no more. `may_wait` tells
+    /// whether an absent peer still has time to connect.
+    pub fn has_asked_enough(&self, asked: &[u64], has_later_batch: bool, may_wait: impl Fn(u64) -> bool) -> bool {
         self.holders.is_enough(asked, has_later_batch, may_wait)
     }
 
@@ -245,14 +245,14 @@ struct Holders {
 }
 
 impl Holders {
-    fn is_enough(&self, asked: &[u64], has_later_batch: bool, may_wait: bool) -> bool {
+    fn is_enough(&self, asked: &[u64], has_later_batch: bool, may_wait: impl Fn(u64) -> bool) -> bool {
         let was_asked = |node: &NodeId| asked.contains(&node.0);
         let Membership { voters, leaving_voters, learners, .. } = self.membership;
         // An election finds a longer log only among the voters, so a voter asks its standbys. And a truncation may
         // destroy the only copy of a later batch, while any peer may have the batches before that one.
         let is_awaited =
             |peer: &&NodeId| has_later_batch || (self.membership.is_voter(self.node) && learners.contains(**peer));
-        if may_wait && !self.peers.iter().filter(is_awaited).all(was_asked) {
+        if self.peers.iter().filter(is_awaited).any(|peer| !was_asked(peer) && may_wait(peer.0)) {
             return false;
         }
         // This node and the absent voters may have committed the batch among themselves.
@@ -293,7 +293,7 @@ mod tests {
             (&[1], &[], &[], true, true),
         ] {
             let holders = holders(voters, standbys);
-            assert_eq!(holders.is_enough(asked, has_later_batch, false), is_enough, "{voters:?}, {asked:?}");
+            assert_eq!(holders.is_enough(asked, has_later_batch, |_| false), is_enough, "{voters:?}, {asked:?}");
         }
     }
 
@@ -314,7 +314,7 @@ mod tests {
             (&[2, 3, 4], &[1], &[2, 3], true, false),
         ] {
             let holders = holders(voters, standbys);
-            assert_eq!(holders.is_enough(asked, has_later_batch, true), is_enough, "{voters:?}, {asked:?}");
+            assert_eq!(holders.is_enough(asked, has_later_batch, |_| true), is_enough, "{voters:?}, {asked:?}");
         }
     }
 }

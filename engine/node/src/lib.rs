@@ -434,7 +434,7 @@ fn recover_and_repair(
         let default = Some(lockstep_config::default_archive_directory(config)).filter(|path| path.exists());
         let archive = config.archive.directory.clone().or(default);
         let archive = archive.as_deref().map(DirectStorage::at);
-        let mut node = RepairingNode::new(config, parts, data, archive, (failure, repaired), counters)?;
+        let mut node = RepairingNode::new(config, parts, data, archive, (failure, repaired.clone()), counters)?;
         health.set_state(NodeState::Repairing);
         loop {
             if parts.platform.must_stop() {

@@ -20,6 +20,7 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::health::WAITING;
 use lockstep_storage::recovery::{Recovered, RecoveryFailure};
 use lockstep_storage::repair::{Asked, Missing, RepairParts, RepairProgress, StartupRepair};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,12 +34,14 @@ const RECONNECT_NS: u64 = 1_000_000_000;
 const WAIT_MAX: Duration = Duration::from_millis(20);
 
 /// What the repairs before a start have done.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Repaired {
     files: u64,
     duration_ns: u64,
     /// The part of `duration_ns` in which a voter was absent.
     waited_ns: u64,
+    /// The peers that have responded.
+    responders: BTreeSet<u64>,
 }
 
 impl Repaired {
@@ -47,10 +50,11 @@ impl Repaired {
         self.files += later.files;
         self.duration_ns += later.duration_ns;
         self.waited_ns += later.waited_ns;
+        self.responders.extend(later.responders);
     }
 
     /// Passes the totals on to the node that starts.
-    pub fn pass_to<S: Storage>(self, recovered: &mut Recovered<S>) {
+    pub fn pass_to<S: Storage>(&self, recovered: &mut Recovered<S>) {
         recovered.repaired_files = self.files;
         recovered.waited_ns = self.waited_ns;
     }
@@ -74,6 +78,11 @@ pub struct RepairingNode<S: Storage, D> {
     quiet_until_ns: u64,
     /// The time until which the backup and absent peers are awaited. `None` once that time has passed.
     wait_until_ns: Option<u64>,
+    /// The peers that have responded. A batch that is not known to be committed is fetched only when the wait has
+    /// ended, so one of them may have offered the only copy.
+    responders: BTreeSet<u64>,
+    /// Replaces `wait_until_ns` for those peers. It is twice `cluster.peer_wait` after the first repair has begun.
+    return_until_ns: Option<u64>,
     /// The journal and its continuous backup, while the backup's disk is awaited.
     absent_backup: Option<(S, S)>,
     has_recorded_lost_writes: bool,
@@ -132,13 +141,17 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
         let quiet_until_ns = begun_ns + QUIET_NS;
         let peer_wait_ns = config.cluster.peer_wait_ms.saturating_mul(1_000_000);
         // Earlier repairs may have used up the wait, but peers still get the time to connect again.
-        let remaining_ns = peer_wait_ns.saturating_sub(earlier.duration_ns);
-        let peer_wait_ns = remaining_ns.max(peer_wait_ns.min(RECONNECT_NS));
+        let end_of_wait = |total_ns: u64| {
+            let remaining_ns = total_ns.saturating_sub(earlier.duration_ns);
+            begun_ns.saturating_add(remaining_ns.max(peer_wait_ns.min(RECONNECT_NS)))
+        };
         let is_sole_voter = peers.as_ref().is_none_or(FileExchange::is_sole_voter);
         Ok(Self {
             absent_backup: absent.map(|archive| (files.journal.clone(), archive)),
             repair: StartupRepair::new(files, missing, is_sole_voter),
-            wait_until_ns: Some(begun_ns.saturating_add(peer_wait_ns)),
+            wait_until_ns: Some(end_of_wait(peer_wait_ns)),
+            return_until_ns: Some(end_of_wait(peer_wait_ns.saturating_mul(2))),
+            responders: earlier.responders,
             has_recorded_lost_writes: false,
             peers,
             cause: failure.fatal,
@@ -173,7 +186,8 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
                 let has_waited = self.peers.as_ref().is_some_and(FileExchange::has_absent_voter);
                 let duration_ns = now_ns.saturating_sub(self.begun_ns);
                 let waited_ns = if has_waited { duration_ns } else { 0 };
-                return Ok(Some(Repaired { files: self.repaired_files, duration_ns, waited_ns }));
+                let responders = std::mem::take(&mut self.responders);
+                return Ok(Some(Repaired { files: self.repaired_files, duration_ns, waited_ns, responders }));
             }
             RepairProgress::Failed(why) => self.handle_failure(&why, now_ns)?,
         }
@@ -207,6 +221,9 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
             self.absent_backup = None;
             self.retry_ns = 0;
         }
+        if self.return_until_ns.take_if(|until_ns| now_ns >= *until_ns).is_some() {
+            self.retry_ns = 0;
+        }
         if let Some((journal, archive)) = &self.absent_backup
             && !is_archive_absent(journal, archive)
         {
@@ -215,11 +232,13 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
         if now_ns < self.retry_ns || self.absent_backup.is_some() {
             return Ok(RepairProgress::Waiting);
         }
-        let may_wait = self.wait_until_ns.is_some();
+        let is_waiting = self.wait_until_ns.is_some();
         // This node has not acknowledged the batches of a torn write, so absent voters are awaited for them only until
         // `cluster.peer_wait` has passed.
-        let is_expendable = !may_wait && self.repair.ambiguous_tail().is_some_and(|tail| tail.is_torn);
-        self.repair.step(&|asked, has_later_batch| {
+        let is_expendable = !is_waiting && self.repair.ambiguous_tail().is_some_and(|tail| tail.is_torn);
+        self.repair.step(&mut |asked, has_later_batch| {
+            self.responders.extend(asked);
+            let may_wait = |peer| is_waiting || self.return_until_ns.is_some() && self.responders.contains(&peer);
             let has_later_batch = has_later_batch && !is_expendable;
             match &self.peers {
                 Some(peers) if !peers.has_asked_enough(asked, has_later_batch, may_wait) => Asked::TooFew,
@@ -241,7 +260,8 @@ impl<S: Storage, D: Driver> RepairingNode<S, D> {
             self.report_ns = now_ns + RETRY_NS[1];
             tracing::warn!("{WAITING}no intact copy of {why}");
             let is_undamaged = self.repair.ambiguous_tail().is_some_and(|tail| tail.cut.is_none() || tail.is_torn);
-            (self.report)(&if is_undamaged && self.wait_until_ns.is_some() {
+            let may_await_responder = self.return_until_ns.is_some() && !self.responders.is_empty();
+            (self.report)(&if is_undamaged && (self.wait_until_ns.is_some() || may_await_responder) {
                 format!(
                     "recovery: no copy with later records has been found yet ({why}). Start all nodes and standbys \
                      now: after `cluster.peer_wait`, this node continues without any records that only the absent \

@@ -350,7 +350,7 @@ impl Machine {
                     &parts,
                     &self.disk,
                     self.archive.clone(),
-                    (failure, self.repaired),
+                    (failure, self.repaired.clone()),
                     &counters,
                 )?);
                 return Ok(None);

@@ -205,6 +205,34 @@ fn a_standby_keeps_intact_batches_until_its_other_peers_have_booted() {
     }
 }
 
+/// Regression: a voter takes a batch that is not known to be committed only when its wait for the absent standby ends.
+/// The standby that had offered the batch restarted at that moment, and the voter gave the batch up.
+#[test]
+fn a_voter_waits_longer_for_a_standby_that_has_responded() {
+    for does_return in [true, false] {
+        let mut cluster = Cluster::of(&[1, 2, 3], |config| config.cluster.standbys = vec![2, 3]);
+        let mut clients = cluster.log_in(Default::default());
+        cluster.run_for(LONG);
+        cluster.nodes.iter_mut().for_each(|node| node.hanging_worker = Some("hard-state"));
+        cluster.trade(&mut clients, 1);
+        cluster.await_convergence();
+        cluster.nodes.iter_mut().for_each(lose_power_and_streams);
+        cluster.nodes.iter_mut().for_each(|node| node.hanging_worker = None);
+        let last = last_batch(&cluster.nodes[1]);
+        drop_writes(&cluster.nodes[0], 1);
+
+        cluster.nodes[..2].iter_mut().for_each(Node::start);
+        cluster.run_for(IN_TIME);
+        assert!(!has_in(&cluster.nodes[0], ".segment", &last));
+        cluster.nodes[1].running.take().expect("the standby has started");
+        cluster.run_for(2 * IN_TIME);
+        if does_return {
+            cluster.nodes[1].start();
+        }
+        assert_eq!(outcome(&mut cluster, &last).1, does_return);
+    }
+}
+
 /// Node 1 is the sole voter. Its standby's last batch is returned, with its position. The standby does not know that
 /// this batch is committed, and has missed at least two more. Both hosts have lost power.
 fn sole_voter_ahead_of_its_standby() -> (Cluster, Vec<u8>, LogPosition) {

@@ -111,7 +111,7 @@ impl<S: Storage> Environment<'_, S> {
                     &parts,
                     self.disk,
                     self.archive.clone(),
-                    (failure, self.repaired),
+                    (failure, self.repaired.clone()),
                     &counters,
                 )
                 .unwrap(),

@@ -163,7 +163,7 @@ impl Node {
             host: &self.host,
             memory: &self.memory,
             archive: self.archive.clone(),
-            repaired: self.repaired,
+            repaired: self.repaired.clone(),
         };
         let keys = self.config.cluster.is_enabled().then(|| self.keys.clone());
         let started = AssertUnwindSafe(|| environment.try_start(keys, change));

@@ -117,7 +117,7 @@ impl<S: Storage> StartupRepair<S> {
     }
 
     /// `judge` gets the peers that have no copy of the log's end, and whether intact batches follow the damage.
-    pub fn step(&mut self, judge: &dyn Fn(&[u64], bool) -> Asked) -> Result<RepairProgress, HardStateError> {
+    pub fn step(&mut self, judge: &mut dyn FnMut(&[u64], bool) -> Asked) -> Result<RepairProgress, HardStateError> {
         let Some(mut job) = self.job.take() else {
             return self.begin_job();
         };
@@ -187,7 +187,7 @@ impl<S: Storage> StartupRepair<S> {
     fn escalate(
         &mut self,
         asked: Option<Vec<u64>>,
-        judge: &dyn Fn(&[u64], bool) -> Asked,
+        judge: &mut dyn FnMut(&[u64], bool) -> Asked,
     ) -> Result<Option<RepairProgress>, HardStateError> {
         let was_last_resort = std::mem::take(&mut self.is_last_resort);
         let has_later_batch = match &self.missing {

@@ -10,7 +10,7 @@ use thiserror::Error;
 
 /// The version of the simulator. Raise it with every change after which an old seed gives a
 /// different run.
-pub const VERSION: u32 = 27;
+pub const VERSION: u32 = 28;
 
 /// Everything on which a run depends.
 #[derive(Clone, Debug)]

@@ -65,6 +65,8 @@ pub(crate) struct Sites {
     next_node: u64,
     /// A host that fails soon, in the middle of a command.
     failure: Option<(usize, u64)>,
+    /// Whether the run's faults have ended, so that no more hosts fail.
+    is_ending: bool,
     /// A host whose node was removed from the cluster, and may not have exited yet.
     removed: Option<usize>,
     /// The hosts of the lost site, and since when.
@@ -97,6 +99,7 @@ impl Sites {
             pending: None,
             next_node: hosts as u64 + 1,
             failure: None,
+            is_ending: false,
             removed: None,
             lost: Vec::new(),
             lost_ns: 0,
@@ -266,6 +269,9 @@ impl World {
 
     /// May schedule a crash of one of these hosts during the command that was just sent.
     fn plan_failure(&mut self, hosts: &[usize]) {
+        if self.sites.is_ending {
+            return;
+        }
         // A join is polled until it is done, which takes about eight round trips. A distant one gets as many crashes as
         // a nearby one, instead of so many that no connection lasts long enough.
         let is_join = matches!(self.sites.step, Step::Join { .. } | Step::Exchange { .. });
@@ -671,6 +677,7 @@ impl World {
     /// would block the promotion.
     pub(crate) fn end_of_sites(&mut self) {
         self.sites.failure = None;
+        self.sites.is_ending = true;
         if let Step::Lagging { .. } = self.sites.step {
             self.sites.step = Step::Rest;
         }
@@ -716,6 +723,20 @@ mod tests {
             world.step_until(3 * DEADLINE_NS, "the join is done", has_joined).unwrap();
             assert!(world.now_ns > DEADLINE_NS);
         }
+    }
+
+    /// Regression: crashes during joins used up the time in which the venue must recover without faults (seed
+    /// 27:1799429690870 of `poison-sites`).
+    #[test]
+    fn no_host_fails_during_a_command_after_the_faults_have_ended() {
+        let mut world = joining(1);
+        let plans_failure = |world: &mut World| {
+            (0..1_000).for_each(|_| world.plan_failure(&[0]));
+            world.sites.failure.is_some()
+        };
+        assert!(plans_failure(&mut world));
+        world.end_of_sites();
+        assert!(!plans_failure(&mut world));
     }
 
     #[test]

@@ -38,6 +38,7 @@ use lockstep_config::{AcknowledgementPolicy, AfterOutage, Config};
 use lockstep_net::MemoryNetwork;
 use lockstep_node::stepped::SteppedNode;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
+use std::collections::BTreeSet;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -78,6 +79,8 @@ pub struct World {
     pub(crate) has_clock_faults: bool,
     pub(crate) has_disk_faults: bool,
     has_poison: bool,
+    /// Which node has aborted at which poison record: its id, and the message that names the record.
+    aborts: BTreeSet<(u64, String)>,
     has_dead_hosts: bool,
     has_sites: bool,
     pub(crate) sites: sites::Sites,
@@ -174,6 +177,7 @@ impl World {
             sites,
             has_dead_hosts: chosen.contains(&FaultKind::DeadHost),
             has_poison: chosen.contains(&FaultKind::Poison),
+            aborts: BTreeSet::new(),
             has_disk_faults: chosen.iter().any(|kind| kind.is_disk_fault()),
             network,
         };
@@ -469,6 +473,7 @@ impl World {
             }
             ExitCode::PoisonRecord if self.has_poison => {
                 self.trace.count_fault(FaultKind::Poison);
+                self.aborts.insert((self.machines[at].config.cluster.node, fatal.message.clone()));
                 self.skip_while_stopped(at)
             }
             // Under `local` nothing is synced, so a power cut may leave a hole before complete batches.

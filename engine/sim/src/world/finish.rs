@@ -10,6 +10,8 @@ use std::time::Duration;
 
 /// The longest simulated time after the last fault until every client can trade again.
 pub const SERVES_WITHIN: Duration = Duration::from_secs(60);
+/// The usual time from an abort until the restarted node has reached its peers.
+const RESTART_NS: u64 = 2_000_000_000;
 
 impl World {
     pub(super) fn end(&mut self) -> Result<(), Violation> {
@@ -22,9 +24,7 @@ impl World {
             return Ok(());
         }
         if self.has_sites {
-            let until_ns = self.now_ns + SERVES_WITHIN.as_nanos() as u64;
-            let what = "every host has a node of the cluster";
-            self.step_until(until_ns, what, Self::is_whole)?;
+            self.await_all_hosts()?;
         }
         let until_ns = self.now_ns + SERVES_WITHIN.as_nanos() as u64;
         self.step_until(until_ns, "the last cluster command is done", |world| !world.has_cluster_command())?;
@@ -63,6 +63,19 @@ impl World {
         self.stop(0);
         self.step_until(until_ns, "the node has stopped", |world| world.machines[0].node.is_none())?;
         if self.is_over { Ok(()) } else { self.compare_final_state() }
+    }
+
+    /// Waits until the lost hosts have joined again. A new node aborts once at each poison record of the log, so that
+    /// fault outlasts the others. The time for these restarts is added to the deadline.
+    fn await_all_hosts(&mut self) -> Result<(), Violation> {
+        let mut until_ns = self.now_ns + SERVES_WITHIN.as_nanos() as u64;
+        while !self.is_whole() && !self.is_over {
+            let aborts = self.aborts.len();
+            let what = "every host has a node of the cluster";
+            self.step_until(until_ns, what, |world| world.is_whole() || world.aborts.len() > aborts)?;
+            until_ns += RESTART_NS * (self.aborts.len() - aborts) as u64;
+        }
+        Ok(())
     }
 
     /// Opens the day and lets all clients trade. Returns false if meanwhile the node exited, the

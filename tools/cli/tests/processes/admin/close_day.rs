@@ -6,6 +6,8 @@ use crate::support::fixture::{Fixture, stop_cleanly};
 use crate::support::guides::blocks;
 use crate::support::process::{shell, succeed};
 use crate::support::snapshots::take;
+use lockstep_journal::snapshot;
+use lockstep_journal::storage::DirectStorage;
 use lockstep_venue_runner::child::WithDeadline;
 use std::fs;
 use std::path::Path;
@@ -71,7 +73,11 @@ fn the_guide_proves_a_finished_day_and_no_forged_one() {
     run(DAY_BEFORE);
     roll(directory);
     run(&DAY.replace("alfa", &order("ALFA01", &alfa)).replace("beta", &order("BETA01", &beta)));
-    let (_, snapshot, _) = take(directory, &["--in-process"]);
+    let (code, _, printed) = take(directory, &["--in-process"]);
+    assert_eq!(code, 0, "{printed}");
+    // On a busy host, the node's snapshot after the roll can include the whole day. `take` then writes none.
+    let journal = DirectStorage::open(&directory.journal()).expect("the journal");
+    let snapshot = snapshot::list(&journal).expect("snapshots").pop().expect("a snapshot");
 
     let day = json(directory, &["show", "day"])["date"].to_string();
     let guide = blocks(GUIDE, "sh")[0].replace("20261230", &day);
@@ -86,8 +92,7 @@ fn the_guide_proves_a_finished_day_and_no_forged_one() {
 
     // Without its archive, a trimmed log is exported from a snapshot within the day.
     let trimmed = format!(
-        "rm ledger.csv; lockstep journal export ../data --format csv --table ledger --out . --from-snapshot {}",
-        snapshot["taken"]["index"]
+        "rm ledger.csv; lockstep journal export ../data --format csv --table ledger --out . --from-snapshot {snapshot}"
     );
     for (forgery, expected) in [
         ("sed -i s/withdrawal,-5000,/withdrawal,-500,/ ledger.csv", "does not lead to the balance"),

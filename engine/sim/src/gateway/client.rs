@@ -216,8 +216,11 @@ impl PlainClient {
             return Ok(());
         }
         // A close waits only for a limited time, so the explanation may not reach a stalled reader. The disconnect
-        // still needs a cause.
-        let was_stalled = cx.now_ns < self.stalled_until_ns + SLACK_NS;
+        // still needs a cause. A frozen gateway notices the end of that time only when it thaws.
+        let stall_end_ns = self.stalled_until_ns;
+        let mut freezes = cx.gateways[socket.gateway].freezes.iter();
+        let freeze = freezes.find(|it| it.start < stall_end_ns + SLACK_NS && stall_end_ns < it.end);
+        let was_stalled = cx.now_ns < freeze.map_or(stall_end_ns, |it| it.end) + SLACK_NS;
         let explanation = match socket.explanation {
             None if was_stalled => Some("while stalled".to_owned()),
             received => received,

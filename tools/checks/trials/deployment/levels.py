@@ -23,12 +23,13 @@ GROWTH_MAX = {MEMORY: (1, 4 * MIB), FILES: (1, 2), STREAM_FILES: (1, 12), DISK: 
 LEVEL = {MEMORY: median, FILES: min, STREAM_FILES: min, DISK: median}
 
 
-def size(directory, pattern="**/*"):
+def size(directory, pattern="*"):
+    """The bytes of the matching files, and of all files in the matching directories."""
     total = 0
     for path in directory.glob(pattern):
-        # A running node trims its files.
+        # A running node deletes old files, and the directories of old days.
         with suppress(FileNotFoundError):
-            total += path.stat().st_size if path.is_file() else 0
+            total += size(path) if path.is_dir() else path.stat().st_size
     return total
 
 

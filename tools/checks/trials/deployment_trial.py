@@ -17,7 +17,7 @@ import time
 from collections import deque
 from contextlib import closing
 from datetime import timedelta
-from itertools import cycle
+from itertools import chain, cycle
 
 from checker import check
 from deployment import levels
@@ -252,7 +252,8 @@ def only_roll(_trial):
 
 FAULTS = [kill_the_leader, kill_a_follower, kill_all_voters, kill_the_standby_and_the_wallet, kill_the_gateway,
           kill_the_translator_and_the_api, upgrade, kill_the_leader, kill_the_leader]
-#: Each node leads early, and so has used a leader's memory before the levels are compared.
+#: Each node leads early and accepts a new rule, and so has used the memory for both before the levels are compared.
+WARM_UP = [switch_sites_and_back, *[transfer_the_leadership, change_the_rules] * len(VOTERS)]
 ROUTINE = [switch_sites_and_back, transfer_the_leadership, transfer_the_leadership, change_the_rules, only_roll,
            transfer_the_leadership, change_the_rules, only_roll]
 
@@ -283,7 +284,7 @@ def run(arguments):
             trial.perform(event)
         pids, samples, attacks = trial.pids(), [], trial.clients[HOSTILE_USER].attacks
         attacks.clear()
-        events = cycle(ROUTINE)
+        events = chain(WARM_UP, cycle(ROUTINE))
         while len(samples) < SAMPLES_MIN or trial.calendar.rolls < arguments.minutes or trial.archived_segments() < ARCHIVED_MIN:
             trial.perform(next(events))
             samples.append(levels.sample(pids, trial.cluster.nodes.values()))

@@ -19,7 +19,7 @@ const TIMEOUT: &str = "90m";
 /// Tools that the tests run, and that BusyBox omits or implements only partly.
 const TOOLS: &[&str] = &["install", "ip", "nft", "prlimit", "setpriv", "ss"];
 /// The modules that the guest can load, below the package's `kernel` directory.
-const MODULES: &[&str] = &["drivers/net", "lib", "net"];
+const MODULES: &[&str] = &["drivers/block", "drivers/net", "lib", "net"];
 /// The test that only older kernels can fail. A full run must include it.
 const CAPABILITY_TEST: &str = "the_documented_capabilities_suffice_and_are_dropped_after_start_up";
 /// The guest's last line if all tests passed. QEMU's exit status is also 0 after a kernel panic.
@@ -39,7 +39,7 @@ pub fn run(sh: &Shell, metapackage: &str, version: (u32, u32)) -> Result<()> {
     }
     let filter = sh.var("LOCKSTEP_QEMU_FILTER").ok();
     let init = root.join("init");
-    sh.write_file(&init, script(&tests, filter.as_deref().unwrap_or(FILTER)))?;
+    sh.write_file(&init, script(&lockstep, &tests, filter.as_deref().unwrap_or(FILTER)))?;
     cmd!(sh, "chmod -R a+rX {root}").run()?;
     cmd!(sh, "chmod +x {init}").run()?;
     let initramfs = directory.join("initramfs.cpio");
@@ -134,7 +134,10 @@ fn build_tests(sh: &Shell) -> Result<Vec<PathBuf>> {
 }
 
 /// The guest's init. The kernel runs `/sbin/modprobe` when a test needs a module.
-fn script(tests: &[PathBuf], filter: &str) -> String {
+///
+/// The debug build of `lockstep` stores its own hash in an extended attribute, which tmpfs supports only since Linux
+/// 6.6. Without it, each node would spend 17 s of the guest's time on that hash. So the binary is put on a RAM disk.
+fn script(lockstep: &Path, tests: &[PathBuf], filter: &str) -> String {
     let tests: String = tests.iter().map(|it| format!(" {it:?}")).collect();
     format!(
         r#"#!/tools/busybox sh
@@ -147,6 +150,9 @@ mount -t sysfs sysfs /sys
 mount -t devtmpfs devtmpfs /dev
 mkdir -m 1777 /dev/shm
 chmod 1777 /tmp
+mkdir /mnt
+modprobe brd rd_size=1048576 && mke2fs /dev/ram0 >/dev/null && mount -t ext4 /dev/ram0 /mnt &&
+    cp {lockstep:?} /mnt/lockstep && mount --bind /mnt/lockstep {lockstep:?} || reboot -f
 ulimit -n 65536
 /tools/ip link set lo up
 uname -r

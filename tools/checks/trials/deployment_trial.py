@@ -15,9 +15,9 @@ import sys
 import threading
 import time
 from collections import deque
-from contextlib import closing
+from contextlib import closing, suppress
 from datetime import timedelta
-from itertools import chain, cycle
+from itertools import cycle
 
 from checker import check
 from deployment import levels
@@ -120,6 +120,14 @@ class Trial(Deployment):
         rolls = self.calendar.rolls
         self.wait("a roll", lambda: self.calendar.rolls > rolls)
 
+    def guess_a_password(self):
+        """A node keeps the 19 MiB of its first password hash. The hostile client's own guesses can miss a leader for most of the hour."""
+        def is_refused():
+            with suppress(OSError):
+                return self.clients[HOSTILE_USER].guess_passwords(1)
+
+        wait_until("the refusal of a wrong password", is_refused, self.seconds_max, 0.5)
+
     def perform(self, event):
         offset = self.random.uniform(-OFFSET_SECONDS_MAX, OFFSET_SECONDS_MAX)
         begin_at = time.monotonic() + (self.calendar.seconds_to_roll() + offset - LOOK_UP_SECONDS) % ROLL_SECONDS + LOOK_UP_SECONDS
@@ -132,6 +140,7 @@ class Trial(Deployment):
         self.check_service()
         waited = client.longest_wait
         self.await_healthy()
+        self.guess_a_password()
         self.rules.check()
         self.await_bypass(OUCH_USER)
         self.scrape()
@@ -209,6 +218,7 @@ def switch_sites_and_back(trial):
     trial.on_a_node(guide("how-to/switch-site.md", f"switch-site {STANDBY}"))
     trial.check_service()
     trial.check_voters([STANDBY])
+    trial.guess_a_password()
     change_the_rules(trial)
     trial.rules.check()
     trial.await_roll()
@@ -252,8 +262,7 @@ def only_roll(_trial):
 
 FAULTS = [kill_the_leader, kill_a_follower, kill_all_voters, kill_the_standby_and_the_wallet, kill_the_gateway,
           kill_the_translator_and_the_api, upgrade, kill_the_leader, kill_the_leader]
-#: Each node leads early and accepts a new rule, and so has used the memory for both before the levels are compared.
-WARM_UP = [switch_sites_and_back, *[transfer_the_leadership, change_the_rules] * len(VOTERS)]
+#: Each node leads early, and so has used a leader's memory before the levels are compared.
 ROUTINE = [switch_sites_and_back, transfer_the_leadership, transfer_the_leadership, change_the_rules, only_roll,
            transfer_the_leadership, change_the_rules, only_roll]
 
@@ -284,7 +293,7 @@ def run(arguments):
             trial.perform(event)
         pids, samples, attacks = trial.pids(), [], trial.clients[HOSTILE_USER].attacks
         attacks.clear()
-        events = chain(WARM_UP, cycle(ROUTINE))
+        events = cycle(ROUTINE)
         while len(samples) < SAMPLES_MIN or trial.calendar.rolls < arguments.minutes or trial.archived_segments() < ARCHIVED_MIN:
             trial.perform(next(events))
             samples.append(levels.sample(pids, trial.cluster.nodes.values()))

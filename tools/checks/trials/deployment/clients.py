@@ -182,9 +182,9 @@ class HostileClient(SteadyOuchClient):
             return True
         check(False, "a truncated order has not ended the connection")
 
-    def guess_passwords(self):
+    def guess_passwords(self, count=GUESSES):
         responses = []
-        for _ in range(GUESSES):
+        for _ in range(count):
             with self.connect(GATEWAY) as connection:
                 login = f"L{self.victim:<6}{self.random.randrange(10**10):<10}{'':<10}{1:>20}".encode()
                 connection.sendall(len(login).to_bytes(2, "big") + login)

@@ -218,12 +218,12 @@ class Cluster:
         done = self.launcher.attempt(*self._command(node, "cluster", "status", "--json", "--timeout", "2s"))
         return json.loads(done.stdout) if done.returncode == 0 else None
 
-    def leader(self):
+    def leader(self, seconds_max=WAIT_SECONDS_MAX):
         """The node that reports itself as leader in the highest term."""
         def leading():
             return [view for number in self.nodes if (view := self.view(number)) and view["role"] == "leader"]
 
-        views = wait_until("a leader", leading, WAIT_SECONDS_MAX, 0.05, self.tails)
+        views = wait_until("a leader", leading, seconds_max, 0.05, self.tails)
         return max(views, key=lambda view: view["term"])["node"]
 
     def tails(self):

@@ -99,7 +99,7 @@ class Deployment(distance_trial.Trial):
         """Every node must run, and the leader must report no problem."""
         def problems():
             down = [number for number in self.cluster.nodes if not self.cluster.view(number)]
-            view = self.cluster.view(self.cluster.leader())
+            view = self.cluster.view(self.cluster.leader(self.seconds_max))
             return down or not view or [it for it in view["members"] if it.get("problems")]
 
         wait_until("healthy nodes", lambda: not problems(), self.seconds_max, 0.5, lambda: f"{problems()}\n{self.cluster.tails()}")

@@ -276,27 +276,13 @@ impl Flow {
         if segment.payload.len() > space {
             return Err(FallbackReason::Paused);
         }
-        let acknowledged = segment.acknowledgement.wrapping_sub(self.send_first);
-        let is_old = is_after(self.send_first, segment.acknowledgement);
-        let scale = self.negotiated.window_scale.map_or(0, |scale| scale.peer);
-        let window = u32::from(segment.window) << scale;
         // An ACK echoes the earliest segment that it covers (RFC 7323, section 4.3). By that, the peer can tell a late
         // ACK from one for its retransmission.
         if let Some((clock, _)) = segment.timestamps.filter(|_| self.unacked_segments == 0) {
             self.peer_clock = clock;
         }
         self.received_at = now;
-        let acknowledged = if is_old { 0 } else { acknowledged };
-        if !is_old {
-            self.peer_window = window;
-            self.peer_window_max = self.peer_window_max.max(window);
-            self.handle_acknowledgement(segment, acknowledged, now);
-            // Only the kernel sends window probes. The segment is still processed, because the fallback may fail.
-            if window == 0 {
-                self.deferred_fallback.get_or_insert(FallbackReason::ZeroWindow);
-                self.fall_back_by = now;
-            }
-        }
+        let acknowledged = self.handle_window(segment, now);
         let has_payload = !segment.payload.is_empty();
         if has_payload {
             self.receive_next = self.receive_next.wrapping_add(segment.payload.len() as u32);
@@ -382,7 +368,30 @@ impl Flow {
         // A keep-alive probe, or a duplicate because our ACK was lost. Acknowledge it at once.
         self.received_at = now;
         self.schedule_ack(now);
-        Ok(Arrival::default())
+        // A retransmission may be the only segment that acknowledges our latest bytes. Only one that ends at the exact
+        // position counts, so a blind attacker has to guess as much as for a new segment.
+        let acknowledged = if end == self.receive_next { self.handle_window(segment, now) } else { 0 };
+        Ok(Arrival { acknowledged, has_payload: false })
+    }
+
+    /// Takes the acknowledgement and the window of a segment, unless they are old. Returns the number of bytes that it
+    /// newly acknowledges.
+    fn handle_window(&mut self, segment: &Segment<'_>, now: u64) -> u32 {
+        if is_after(self.send_first, segment.acknowledgement) {
+            return 0;
+        }
+        let acknowledged = segment.acknowledgement.wrapping_sub(self.send_first);
+        let scale = self.negotiated.window_scale.map_or(0, |scale| scale.peer);
+        let window = u32::from(segment.window) << scale;
+        self.peer_window = window;
+        self.peer_window_max = self.peer_window_max.max(window);
+        self.handle_acknowledgement(segment, acknowledged, now);
+        // Only the kernel sends window probes. The segment is still processed, because the fallback may fail.
+        if window == 0 {
+            self.deferred_fallback.get_or_insert(FallbackReason::ZeroWindow);
+            self.fall_back_by = now;
+        }
+        acknowledged
     }
 
     fn schedule_ack(&mut self, by: u64) {

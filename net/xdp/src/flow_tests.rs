@@ -449,6 +449,18 @@ fn a_late_acknowledgement_is_no_loss_and_one_for_the_second_copy_is() {
     }
 }
 
+#[test]
+fn a_duplicate_acknowledges_bytes_only_if_it_ends_at_the_last_received_byte() {
+    for (sequence, acknowledged) in [(4_990, 100), (4_989, 0)] {
+        let mut flow = bypassed();
+        flow.poll_segment(100, 0).unwrap();
+        let duplicate = Sent { header: header(sequence, 1_100, 0), payload: vec![0; 10] };
+        let arrival = flow.handle_segment(&segment(&duplicate), 100, 0);
+        assert_eq!(arrival, Ok(Arrival { acknowledged, has_payload: false }));
+        assert_eq!(flow.in_flight(), 100 - acknowledged as usize);
+    }
+}
+
 /// Regression: in other systems, a window of 0 stalled a connection for ever, and a window that was nearly full got
 /// single bytes.
 #[test]
@@ -652,6 +664,30 @@ fn a_link_stays_at_20_000_orders_a_second_through_stalls_and_a_burst() {
         }
     }
     assert!(appends > 35_000 && leader.queued <= APPEND_BYTES, "{appends} appends, {} bytes wait", leader.queued);
+}
+
+/// Regression: when both ends stalled, their retransmissions crossed, and each ignored the ACK in the other's
+/// duplicate. The ACK that came later looked like one for a retransmission, so the link fell back for a loss.
+#[test]
+fn a_link_stays_if_both_ends_stall_and_nothing_is_lost() {
+    let mut duplicates = 0;
+    for seed in 1..=200 {
+        let mut random = Random(seed);
+        let mut ends = [LinkEnd::new(1_000, 5_000), LinkEnd::new(5_000, 1_000)];
+        let mut now = 0;
+        for _ in 0..500 {
+            now += if random.below(4) == 0 { random.below(12_000) } else { random.below(300) };
+            ends.rotate_left(random.below(2) as usize);
+            let [end, other] = &mut ends;
+            if random.below(2) == 0 {
+                let with_payload = end.ring.iter().filter(|sent| !sent.payload.is_empty()).count();
+                duplicates += with_payload - end.receive(now);
+            } else {
+                end.send(if random.below(3) == 0 { 100 } else { 0 }, other, now);
+            }
+        }
+    }
+    assert!(duplicates > 1_000, "{duplicates}");
 }
 
 /// Regression: a saturated link slowed down until it was just within its limit, and so stayed bypassed. The cluster

@@ -436,16 +436,19 @@ fn ping_pong_never_exceeds_the_rate_limit() {
 #[test]
 fn a_late_acknowledgement_is_no_loss_and_one_for_the_second_copy_is() {
     for (is_for_the_first, reason) in [(true, None), (false, Some(FallbackReason::Loss))] {
-        let mut flow = bypassed();
-        let sent = flow.poll_segment(100, 0).unwrap();
-        flow.handle_time(RTO_US).unwrap();
-        let again = flow.poll_segment(100, RTO_US).unwrap();
-        let echoed = if is_for_the_first { sent } else { again };
-        let (clock, _) = echoed.header.timestamps.unwrap();
-        let mut late = Sent { header: header(5_000, 1_100, 20_000), payload: Vec::new() };
-        late.header.timestamps = Some((20, clock));
-        flow.handle_segment(&segment(&late), 100, 20_000).unwrap();
-        assert_eq!(flow.due_fallback(0), reason);
+        // The ACK comes alone, or in a duplicate of the peer's last bytes.
+        for length in [0, 10] {
+            let mut flow = bypassed();
+            let sent = flow.poll_segment(100, 0).unwrap();
+            flow.handle_time(RTO_US).unwrap();
+            let again = flow.poll_segment(100, RTO_US).unwrap();
+            let echoed = if is_for_the_first { sent } else { again };
+            let (clock, _) = echoed.header.timestamps.unwrap();
+            let mut late = Sent { header: header(5_000 - length, 1_100, 20_000), payload: vec![0; length as usize] };
+            late.header.timestamps = Some((20, clock));
+            flow.handle_segment(&segment(&late), 100, 20_000).unwrap();
+            assert_eq!(flow.due_fallback(0), reason);
+        }
     }
 }
 

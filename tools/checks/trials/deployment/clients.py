@@ -6,6 +6,8 @@ import time
 from collections import Counter, deque
 from contextlib import ExitStack, contextmanager, suppress
 
+import ccxt
+
 from checker import check, ouch50
 from deployment.site import GATEWAY, GATEWAY_ADDRESS, HOSTILE_ADDRESS, SERVICE_PORTS
 from traders import Lost
@@ -21,6 +23,8 @@ GUESSES, IDLE_CONNECTIONS, IDLE_SECONDS = 30, 100, 3
 LOW_PRICE, HIGH_PRICE = 9_700_000, 10_002_000
 #: In BTC.
 LARGE_BID = 1000
+#: A key may have 1,000 open orders.
+RESTING_MAX = 500
 TARGETS = [*((GATEWAY_ADDRESS, port) for port in SERVICE_PORTS.values()), *NODES[:3]]
 
 
@@ -85,9 +89,21 @@ class SteadyCcxtClient(CcxtClient):
         super().__init__(key, firm, seed)
         self.api.urls["api"] = dict.fromkeys(["public", "private"], f"https://{GATEWAY_ADDRESS}:{SERVICE_PORTS['api']}")
         self.api.validateServerSsl = str(certificate)
+        #: The client order ids of the recent orders that may still be open, except the parked ones.
+        self.resting = deque()
 
     def pause(self):
         return 0.05
+
+    def trade(self):
+        """It cancels old orders, because the buys behind a large bid would otherwise reach the key's limit."""
+        super().trade()
+        name = next(reversed(self.orders))
+        if name not in self.parked and ("the end of order", name) not in self.details:
+            self.resting.append(name)
+        if len(self.resting) > RESTING_MAX:
+            with suppress(ccxt.OrderNotFound):
+                self.call(self.api.cancel_order, str(self.order_ids[self.resting.popleft()]), MARKET)
 
     @contextmanager
     def bidding(self):

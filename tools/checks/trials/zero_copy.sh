@@ -158,8 +158,9 @@ chmod +x root/init
 
 # With -icount, the guest's clock counts instructions, so the host's load does not matter. The two cores then take
 # turns, and switch only when a timer expires. The filter is such a timer: it delivers packets every 10 µs.
+# A run takes up to six minutes of processor time, and the nightly task gives it a low priority.
 qemu-system-x86_64 --version | sed -n 1p
-timeout --foreground 220 qemu-system-x86_64 -accel tcg -icount shift=1,sleep=off -cpu max -smp 2 -m 3G -machine q35 \
+timeout --foreground 30m qemu-system-x86_64 -accel tcg -icount shift=1,sleep=off -cpu max -smp 2 -m 3G -machine q35 \
     -nodefaults -display none -no-reboot -serial file:/dev/stdout \
     -kernel kernel/vmlinuz -initrd initramfs.cpio \
     -append 'console=ttyS0 quiet panic=-1 mitigations=off isolcpus=1 irqaffinity=0' \

@@ -234,11 +234,11 @@ class Trader(threading.Thread):
         elif message.kind == "U":
             executed = self.live.pop(message.original)["executed"]
             self.live[message.ref] = {"total": executed + message.quantity, "executed": executed, "is_changed": False}
-        elif message.kind in "EC" and (order := self.live.get(message.ref)):
+        elif message.kind in "ECD" and (order := self.live.get(message.ref)):
             if message.kind == "E":
                 order["executed"] += message.quantity
             else:
-                order["total"] -= message.quantity
+                order["total"] -= message.quantity if message.kind == "C" else message.decrement
             if order["total"] <= order["executed"]:
                 del self.live[message.ref]
 

@@ -301,13 +301,13 @@ def run(arguments):
         check(trial.pids() == pids, f"a process has restarted: {pids}, then {trial.pids()}")
         trial.calendar.stopping.set()
         trial.calendar.join()
-        check(all(attacks[it.__name__] >= len(samples) / 2 for it in ATTACKS), f"too few attacks have reached their targets: {attacks}")
         report(f"attacks beside {len(samples)} routine events: {dict(attacks)}")
         counts = trial.finish()
         report_growth(trial)
         for line in levels.describe(samples):
             report(line)
         levels.check_levels(samples)
+        check(all(attacks[it.__name__] >= len(samples) / 2 for it in ATTACKS), f"too few attacks have reached their targets: {attacks}")
     print(f"PASS deployment, seed {arguments.seed}, {trial.calendar.rolls} rolls: {counts}")
 
 

@@ -78,6 +78,7 @@ class Session:
             self.socket.sendall(packet)
         except OSError as error:
             raise Lost(str(error)) from error
+        self.sent_at = time.monotonic()
 
     def request(self, message):
         self._send("U", message)
@@ -103,7 +104,9 @@ class Session:
             self.bytes += received
 
     def heartbeat(self):
-        self._send("R", b"")
+        """SoupBinTCP requires a heartbeat after a second without another packet, also while the client is reading."""
+        if time.monotonic() - self.sent_at >= 1:
+            self._send("R", b"")
 
     def close(self):
         self.socket.close()
@@ -212,9 +215,9 @@ class Trader(threading.Thread):
 
     def receive(self, seconds):
         """Takes one packet. Returns the type of its message, if it has one."""
+        self.session.heartbeat()
         packet = self.session.packet(seconds)
         if packet is None:
-            self.session.heartbeat()
             return None
         kind, payload = packet
         if kind != "S":
@@ -263,6 +266,7 @@ class Trader(threading.Thread):
         self.session.request(ouch50.encode("Q"))
         last, number, is_last = self.next_number, first, False
         while not is_last:
+            self.session.heartbeat()
             packet = self.session.packet(self.response_seconds_max)
             assert packet is not None, f"{self.user}: the stream ends before {last}"
             if packet[0] == "S":

@@ -301,6 +301,8 @@ def run(arguments):
         check(trial.pids() == pids, f"a process has restarted: {pids}, then {trial.pids()}")
         trial.calendar.stopping.set()
         trial.calendar.join()
+        # An attack that ends after this moment must not count.
+        attacks = attacks.copy()
         report(f"attacks beside {len(samples)} routine events: {dict(attacks)}")
         counts = trial.finish()
         report_growth(trial)

@@ -23,6 +23,8 @@ WAIT_SECONDS_MAX = 30
 JOIN_SECONDS_MAX = 90
 #: With 65,535 firms, `init` checks a large definition for each node.
 INIT_SECONDS_MAX = 600
+#: After the hour of deployment_trial.py, the table `orders` has millions of rows.
+EXPORT_SECONDS_MAX = 600
 
 
 class Node:
@@ -201,7 +203,8 @@ class Cluster:
         """Exports a table from the log of a stopped node."""
         node = self.nodes[number]
         out = node.directory / f"export-{table}"
-        self.launcher.lockstep("journal", "export", node.directory / "data", "--format", "csv", "--table", table, "--out", out)
+        options = ["--format", "csv", "--table", table, "--out", out]
+        self.launcher.lockstep("journal", "export", node.directory / "data", *options, timeout=EXPORT_SECONDS_MAX)
         return out / f"{table}.csv"
 
     def freeze(self, number):
